@@ -100,6 +100,7 @@ for name; do
     fi
     check "$name" integration "$ON_REDIS" "$unwanted" || failed+=("$name")
     check "$name" lib script::parity:: "$unwanted" || failed+=("$name")
+    check "$name" lib redis::queue:: "$unwanted" || failed+=("$name")
 done
 
 # Worlds mostly wait, so the servers share the lanes.

@@ -232,11 +232,11 @@ run_long_scripts() {
     RLOCK_SEEDS=100000 step "sim failover" cargo_test lib confirm::simulator::the_laws
     RLOCK_SEEDS=100000 step "sim postgres" cargo_test lib postgres::simulator
     RLOCK_SEEDS=100 step "sim fleet" cargo_test lib --include-ignored scenarios::simulator::a_year
-    RLOCK_SEEDS=10000 step "sim totals" cargo_test lib --include-ignored history::parity::the_totals
+    RLOCK_SEEDS=10000 step "sim totals" cargo_test lib --include-ignored redis::queue::tests
     RLOCK_WORLDS=20 step "store moves" cargo_test integration --include-ignored transfers::round_trips
     RLOCK_WORLDS=30 step "chaos jobs" cargo_test chaos --include-ignored the_right_job
     RLOCK_WORLDS=10 step "chaos cuts" run_matching chaos '^(partitions|heals)_of' "$LONG" --ignored
-    PROPTEST_CASES=10000 step "lib cases" run_matching lib . "$LONG|$SIMULATORS|::parity::" --include-ignored
+    PROPTEST_CASES=10000 step "lib cases" run_matching lib . "$LONG|$SIMULATORS|::parity::|::queue::tests::" --include-ignored
     PROPTEST_CASES=100000 step "fuzz cases" cargo_test fuzz --include-ignored
     RLOCK_SECONDS=900 step "chaos redis" cargo_test chaos --include-ignored whatever
     for store in etcd zk consul; do

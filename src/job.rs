@@ -51,7 +51,7 @@ pub(crate) use self::identity::{JobSchedule, SHARED};
 use self::jobs::{Job, MOST_HOSTS, MOST_PROGRAMS, ProgramSuccess, make_room, name_in};
 pub(crate) use self::jobs::{Jobs, MOST_JOBS};
 pub(crate) use self::log::{
-    ALREADY_DONE, KEPT_FAILURES, LeaseEnd, Losses, MOST_MINOR_ENTRIES, RECENT_RUNS, Span, keep_newest,
+    ALREADY_DONE, FAILURE_KEPT_FOR, KEPT_FAILURES, LeaseEnd, Losses, MOST_MINOR_ENTRIES, RECENT_RUNS, Span, keep_newest,
 };
 pub use self::log::{
     Cause, History, LogEntry, LogEvent, LossDating, MOST_ENTRIES, Retention, RunResult, RunVerdict, word,
@@ -61,8 +61,9 @@ pub(crate) use self::schedule::once_per::{KeySet, OncePer};
 pub(crate) use self::totals::Excerpt;
 use self::totals::Freezes;
 pub use self::totals::{BUCKETS_MS, Histogram, Totals};
+pub(crate) use self::totals::{QueuedEntry, Urgency};
 #[cfg(test)]
-pub(crate) use self::{log::FAILURE_KEPT_FOR, log::RetiredItems, schedule::due::Due};
+pub(crate) use self::{log::RetiredItems, schedule::due::Due};
 
 /// The members of a stored object that only a newer rlock knows. They are written back as they are.
 type Unknown = std::collections::BTreeMap<String, serde_json::Value>;

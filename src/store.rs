@@ -91,6 +91,8 @@ pub struct Ballot {
     pub waited: Duration,
     /// An entry for the key's log.
     pub note: Option<LogEntry>,
+    /// Whether the request only logs that entry, and leaves out its operation.
+    pub is_append: bool,
 }
 
 /// The state of a store's connection to its server.

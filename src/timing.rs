@@ -62,6 +62,9 @@ pub(crate) const LAST_CANCEL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a run waits for its threads to log out of the store. They await no reply but that of a last cancel.
 pub(crate) const LOGOUT_TIMEOUT: Duration = LAST_CANCEL_TIMEOUT.saturating_add(Duration::from_millis(250));
 
+/// How long a store that is being closed may update the totals of its keys. Readers make up for what it leaves.
+pub(crate) const FOLD_TIMEOUT: Duration = LONGEST_TRY;
+
 /// How long a release is retried if rlock was asked to stop, or has no lease.
 pub(crate) const BRIEF_RELEASE: Duration = Duration::from_secs(3);
 

@@ -5,7 +5,10 @@
 
 mod excerpt;
 mod freezes;
+mod late;
 mod merge;
+mod preview;
+mod queue;
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -16,6 +19,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::excerpt::Excerpt;
 pub(super) use self::freezes::Freezes;
 use super::failures::{FailedPrograms, FailureScope, Success, SuccessKind};
+pub(crate) use self::queue::{QueuedEntry, Urgency};
 use super::log::{Earlier, FAILURE_KEPT_FOR, STDERR, Skips};
 use super::schedule::expectation::Expectation;
 use super::{
@@ -148,8 +152,7 @@ impl Totals {
     pub fn add(&mut self, mut entry: LogEntry, is_open: bool) -> Option<LogEntry> {
         let stderr = entry.unknown.remove(STDERR);
         let was_lost = entry.id.is_some_and(|id| self.has_lost(id));
-        let is_end_of_run = !(entry.is_step() || entry.is_retirement() || entry.is_dismissal());
-        if is_end_of_run {
+        if entry.is_end_of_run() {
             entry = self.count_end(entry, is_open)?;
         }
 
@@ -177,7 +180,7 @@ impl Totals {
         } else if let Some(result) = entry.result {
             self.fold_run(entry, result, was_lost);
         }
-        if entry.event == LogEvent::Frozen || entry.event == LogEvent::Revoked && metadata::is_freeze(&entry.metadata) {
+        if entry.moves_freeze() {
             self.freezes.add(entry);
         }
     }

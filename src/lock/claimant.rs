@@ -203,6 +203,10 @@ impl Claimant {
         }
     }
 
+    pub(crate) fn is_over(&self) -> bool {
+        matches!(self.phase, Phase::Over)
+    }
+
     /// The claim's slot once it is granted, or the metadata of the claim that has superseded it.
     pub(crate) fn detail(&self) -> Option<&Detail> {
         self.detail.as_ref()

@@ -48,6 +48,8 @@ pub(crate) struct LockHandle {
     unread: VecDeque<(MemberId, ClaimEvent)>,
     is_over: bool,
     awaits_logout: bool,
+    /// The channels of [`WorkerMessage::Closing`].
+    closings: Vec<Receiver<()>>,
 }
 
 /// The link to one worker's thread.
@@ -99,6 +101,7 @@ impl LockHandle {
             unread: VecDeque::new(),
             is_over: false,
             awaits_logout,
+            closings: Vec::new(),
         })
     }
 
@@ -274,6 +277,7 @@ impl LockHandle {
                 WorkerMessage::UnprovenReclaim => self.unproven_reclaims += 1,
                 WorkerMessage::Answered(answer) => self.answer = Some(answer),
                 WorkerMessage::Overdue(error) => self.overdue = Some(error),
+                WorkerMessage::Closing(closed) => self.closings.push(closed),
                 WorkerMessage::Panicked => {
                     self.is_over = true;
                     return Some(Err(ThreadGone));
@@ -337,8 +341,11 @@ impl LockHandle {
 }
 
 impl Drop for LockHandle {
-    /// Waits briefly for the workers to log out of their stores. A claim that is still held stays in the store.
+    /// Waits briefly for the workers to close their stores and log out. A claim that is still held stays in the store.
     fn drop(&mut self) {
+        for closed in &self.closings {
+            let _ = closed.recv_timeout(timing::FOLD_TIMEOUT);
+        }
         if !self.awaits_logout {
             return;
         }

@@ -101,6 +101,8 @@ pub(super) struct StoreWorker {
     notes: Notes,
     /// The searches for a deadlock, by the index of their claim.
     watches: HashMap<usize, CycleWatch>,
+    /// The other end of [`WorkerMessage::Closing`]. Dropped after `store`.
+    closing: Option<Sender<()>>,
     /// The channel to the main thread. Dropped after `store`, so its closing shows that the store has logged out.
     outbox: Outbox,
 }
@@ -121,6 +123,9 @@ pub(super) enum WorkerMessage {
     Answered(StoreResult<Answer>),
     /// The reply to a `--once` or `--supersede` query is overdue, for this reason.
     Overdue(StoreError),
+    /// All of the worker's claims are finished, and its store has something to write before the process may exit. The
+    /// channel closes when that is done.
+    Closing(Receiver<()>),
     Panicked,
 }
 
@@ -175,6 +180,7 @@ impl StoreWorker {
             summary: None,
             query: None,
             notes: Notes::default(),
+            closing: None,
             outbox,
         };
         (worker, sender)
@@ -185,6 +191,8 @@ impl StoreWorker {
         while let Some(action) = self.next_action() {
             self.perform(action);
         }
+        // An order that came too late must not interrupt the closing of the store.
+        self.cancel.clear();
     }
 
     /// The next request or wait, serving the claims round-robin from the last. `None` when all are finished.
@@ -456,6 +464,12 @@ impl StoreWorker {
     }
 
     fn post_events(&mut self) {
+        let is_over = self.claims.iter().all(|claim| claim.claimant.is_over());
+        if is_over && self.closing.is_none() && self.store.writes_on_close() {
+            let (closing, closed) = channel();
+            self.closing = Some(closing);
+            self.outbox.send(WorkerMessage::Closing(closed));
+        }
         for (at, claim) in self.claims.iter_mut().enumerate() {
             for event in claim.claimant.take_events() {
                 let ends_wait = matches!(event, ClaimEvent::Granted { .. } | ClaimEvent::NotObtained(_));

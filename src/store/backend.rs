@@ -71,6 +71,11 @@ pub trait Locking: Send {
     /// Frees any resources that other clients may be waiting for. Called when no request is due for a while.
     fn go_idle(&mut self) {}
 
+    /// Whether dropping the store would update the totals of a key, which can take `timing::FOLD_TIMEOUT`.
+    fn writes_on_close(&self) -> bool {
+        false
+    }
+
     /// Creates the store's tables if it needs some and lacks them. Returns whether they were missing.
     fn create_tables(&mut self, _deadline: BootInstant) -> StoreResult<bool> {
         Ok(false)

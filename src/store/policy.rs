@@ -31,7 +31,8 @@ pub(super) fn unused_id() -> StoreResult<ClaimId> {
     Ok(ClaimId::from_bits(u128::from_ne_bytes(bytes)))
 }
 
-/// Appends `entry` to the log of `key` by sending it with the release of an unused claim.
+/// Appends `entry` to the log of `key` on the route of a release, which finds the store and confirms its answer. The
+/// intent keeps the store from leaving a tombstone.
 pub(super) fn append_by_release(
     store: &mut dyn Locking,
     key: &Key,

@@ -172,6 +172,10 @@ impl Locking for Quorum {
     fn take_warning(&mut self) -> Option<String> {
         self.pool.as_ref()?.take_warning()
     }
+
+    fn writes_on_close(&self) -> bool {
+        self.pool.iter().flat_map(|pool| &pool.workers).any(|worker| worker.state().writes_on_close)
+    }
 }
 
 impl Records for Quorum {

@@ -2,7 +2,7 @@
 //! key: one server, reached directly or through a proxy, or a master under Sentinel or in a cluster.
 //!
 //! An operation takes one round trip, or two if the server has not cached the script. Confirming a master takes two
-//! more. After a try that has failed, the next request uses a new connection.
+//! more, and a fold of the totals one. After a try that has failed, the next request uses a new connection.
 
 mod acl;
 mod age;
@@ -17,6 +17,7 @@ mod libraries;
 mod once;
 mod ops;
 mod promotion;
+mod queue;
 pub mod recovery;
 mod replicas;
 mod router;
@@ -25,11 +26,13 @@ mod transfer;
 mod url;
 mod wait;
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use self::claims::Claims;
 use self::client::{Client, Watch};
 use self::facts::ServerFacts;
+use self::ops::DueFold;
 use self::promotion::Grace;
 use self::recovery::WitnessesByKey;
 pub(crate) use self::router::url::Deployment;
@@ -37,6 +40,7 @@ pub(crate) use self::url::RedisUrl;
 use super::{ConnectionState, Options};
 use crate::clock::BootInstant;
 use crate::job::Retention;
+use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::timing;
 
@@ -54,6 +58,7 @@ struct Redis {
     /// A warning not yet passed on to the user.
     warning: Option<String>,
     retention: Retention,
+    folds: HashMap<Key, DueFold>,
 }
 
 impl Redis {
@@ -70,6 +75,7 @@ impl Redis {
             fallback: wait::Fallback::default(),
             warning: None,
             retention: options.log,
+            folds: HashMap::new(),
         }
     }
 

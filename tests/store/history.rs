@@ -130,6 +130,18 @@ fn an_append_leaves_no_tombstone_on_the_local_store() {
 
 #[test]
 #[ignore = "needs Redis"]
+fn an_append_leaves_no_tombstone_on_redis() {
+    let server = Server::start();
+    let store = &mut *open(&server.url()).0;
+    let has_tombstone = || redis::cmd("EXISTS").arg("job:rlock1:gone:{job}").query(&mut server.connect()) == Ok(true);
+    store.append(&key("job"), &note(1, Busy), ample()).result.unwrap();
+    assert!(!has_tombstone());
+    finish(store, 2, Busy);
+    assert!(has_tombstone());
+}
+
+#[test]
+#[ignore = "needs Redis"]
 fn a_run_that_restores_its_expired_claim_is_not_counted_as_lost() {
     let directory = Directory::start();
     let server = kit::Server::start();

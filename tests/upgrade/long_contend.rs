@@ -4,6 +4,8 @@ use std::thread;
 
 use kit::{Cluster, ConsulPrefix, Directory, Etcd, Fixture, Postgres, Quorum, Redis, Sentinel, TestStore, ZooKeeper};
 use nix::sys::signal::Signal;
+use rlock::exit::ExitKind;
+use rlock::job::LogEntry;
 
 use crate::cli::support::github_job::GitHubJob;
 use crate::upgrade::Build::{self, Latest, Present};
@@ -45,6 +47,7 @@ fn upgrade<P: TestStore>(store: &str) {
             suspended_holder(&fixture, one, other);
         }
     }
+    unfolded_runs(&fixture);
     if fixture.features().detached {
         same_boot(&fixture);
     }
@@ -225,6 +228,33 @@ fn named_jobs(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
     assert!(other.on(fixture, &format!("status {key}")).done().code(1).stdout.contains("prune"));
     other.on(fixture, &format!("retire --job prune {key}")).done().code(0);
     assert!(one.on(fixture, &format!("status {key}")).done().code(0).stdout.contains("backup: next due"));
+}
+
+/// The latest release sees the runs that this build has left in Redis's queue, and loses none by logging its own.
+fn unfolded_runs(fixture: &Fixture<impl TestStore>) {
+    let both_exit = |code| {
+        for build in [Latest, Present] {
+            build.on(fixture, "status queued").done().code(code);
+        }
+    };
+    Present.run(fixture, "-k queued --name dump", "true").done().code(0);
+    Latest.on(fixture, "check queued --max-age 1h").done().code(0);
+    Latest.run(fixture, "-k queued --name dump", "false").done().code(1);
+    both_exit(1);
+    Present.run(fixture, "-k queued --name dump", "true").done().code(0);
+    both_exit(0);
+
+    // A store that is never closed stands for a run that is killed between its release and its fold.
+    let mut store = kit::open(&fixture.url()).0;
+    let metadata = r#""host":"web1","cmd":"sh","once_name":"dump""#.into();
+    let failure = LogEntry { id: Some(kit::id(1)), metadata, ..LogEntry::finished(ExitKind::Ok, 1) };
+    store.append(&kit::key("queued"), &failure, kit::ample()).result.unwrap();
+    std::mem::forget(store);
+    both_exit(1);
+    Latest.run(fixture, "-k queued --name prune", "true").done().code(0);
+    Present.on(fixture, "status queued").done().code(1);
+    Present.run(fixture, "-k queued --name prune", "true").done().code(0);
+    both_exit(1);
 }
 
 /// `other` dismisses the failure of a run of `one`, and `one` still expects the job.

@@ -127,7 +127,7 @@ fn collate(logs: &[&History], now_ms: u64) -> Vec<Vec<LogEntry>> {
     order.iter().filter_map(|id| copies.remove(id)).collect()
 }
 
-/// Merges the servers' run counters for a key. A server can miss runs, so each counter is the highest of any server.
+/// Merges the servers' totals for a key. A server can miss runs, so each counter is the highest of any server.
 /// Lost leases need a majority instead, because a server that misses a release counts a loss.
 fn totals(logs: &[&History], majority: usize, now_ms: u64) -> Totals {
     let fullest = logs.iter().map(|log| &log.totals).max_by_key(|totals| (totals.waited.count, totals.count()));

@@ -13,7 +13,7 @@ use crate::job::LogEntry;
 use crate::key::Key;
 use crate::net::extended_wait;
 use crate::store::StoreErrorKind::{Cancelled, Config};
-use crate::store::{Ballot, Locking as _, MissingFeature, OpRequest, Recovery, Requirement, StoreResult};
+use crate::store::{Ballot, Intent, Locking as _, MissingFeature, OpRequest, Recovery, Requirement, StoreResult};
 use crate::text::short;
 use crate::timing;
 
@@ -21,7 +21,7 @@ impl Quorum {
     /// Runs the operation on a majority. Sets `recovery` if it fails only because restarted servers may not vote yet.
     pub(super) fn operate(
         &mut self,
-        OpRequest { key, op, note, .. }: OpRequest<'_>,
+        OpRequest { key, op, note, intent, .. }: OpRequest<'_>,
         recovery: &mut Option<Recovery>,
         deadline: BootInstant,
     ) -> StoreResult<OpResult> {
@@ -47,7 +47,8 @@ impl Quorum {
             Op::Amend(_) => pool.amend(key, op, deadline).map(OpResult::Renew),
             _ => {
                 let is_own = self.contenders.remove(&(key.clone(), id)).is_some();
-                pool.end(key, &(op.clone(), Ballot { note: note.cloned(), ..Ballot::default() }), is_own, deadline)
+                let ballot = Ballot { note: note.cloned(), is_append: intent == Intent::Append, ..Ballot::default() };
+                pool.end(key, &(op.clone(), ballot), is_own, deadline)
             }
         };
         // Skip the warning about dead servers: the error names them, and they may be back once a majority answers.

@@ -15,6 +15,7 @@ use crate::net::extended_wait::{Loan, OverdueReply};
 use crate::net::poll::{self, Woken};
 use crate::store::StoreErrorKind::{HostExhausted, Indeterminate};
 use crate::store::{Backend, BackendUrl, Options, Outcome, Recovery, StoreError, StoreResult};
+use crate::timing;
 
 /// The free heap required per server, in bytes: ample for two connections and a few copies of the Lua script.
 const HEAP_PER_SERVER: usize = 256 * 1024;
@@ -165,6 +166,8 @@ impl WorkerPool {
 impl Drop for WorkerPool {
     fn drop(&mut self) {
         self.workers.iter().for_each(|worker| worker.close());
+        let deadline = BootInstant::now() + timing::FOLD_TIMEOUT;
+        self.workers.iter().for_each(|worker| worker.await_closing(deadline));
     }
 }
 

@@ -42,6 +42,7 @@ pub(super) struct WorkerJob {
 
 /// A server's job queue and status, shared between its worker and the requesting thread.
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct WorkerState {
     queue: VecDeque<WorkerJob>,
     current: Option<JobKind>,
@@ -58,6 +59,8 @@ pub(super) struct WorkerState {
     pub(super) may_hold: HashSet<ClaimId>,
     pub(super) warning: Option<String>,
     pub(super) health: ServerHealth,
+    /// Whether the server's store has something to write when its thread ends.
+    pub(super) writes_on_close: bool,
 }
 
 /// One server's thread.
@@ -73,7 +76,13 @@ impl Worker {
         let worker = Arc::new(Self { state: Mutex::default(), has_work: Condvar::new(), cancel: Cancel::new()? });
         let own = Arc::clone(&worker);
         let mut store = url.open(options, &worker.cancel);
-        thread::Builder::new().name("quorum".into()).spawn(move || own.serve(store.as_mut()))?;
+        thread::Builder::new().name("quorum".into()).spawn(move || {
+            own.serve(store.as_mut());
+            own.cancel.clear();
+            drop(store);
+            own.state().writes_on_close = false;
+            own.has_work.notify_all();
+        })?;
         Ok(worker)
     }
 
@@ -123,6 +132,11 @@ impl Worker {
         self.has_work.notify_one();
     }
 
+    /// Waits until a closed worker has written what its store has left, or until `deadline`.
+    pub(super) fn await_closing(&self, deadline: BootInstant) {
+        drop(self.has_work.wait_timeout_while(self.state(), deadline.left(), |state| state.writes_on_close));
+    }
+
     fn serve(&self, store: &mut dyn Backend) {
         let mut is_failing = false;
         while let Some(WorkerJob { kind, deadline, work }) = self.next() {
@@ -134,6 +148,7 @@ impl Worker {
             let mut state = self.state();
             state.connection = connection;
             state.current = None;
+            state.writes_on_close = store.writes_on_close();
             state.warning = warning.or(state.warning.take());
             if matches!(kind, JobKind::Vote(_) | JobKind::Lease(_)) {
                 let failure = if recovery == Some(Recovery::SitOut) { None } else { result.err() };

@@ -10,14 +10,12 @@ use super::client::connection::Connection;
 use super::client::reads::{ReadMode, malformed, read};
 use super::client::reply::{items, text};
 use super::layout::{LOG_KEYS, side_key};
+use super::queue::QueuedTotals;
 use super::{inspect, script};
 use crate::clock::BootInstant;
 use crate::job::{History, KEPT_FAILURES, LogEntry, LogEvent, LossDating, RunResult, Totals, keep_newest};
 use crate::key::Key;
 use crate::store::{StoreResult, policy};
-
-#[cfg(test)]
-mod parity;
 
 /// The most entries read per stream when several keys share a request. A longer log is read separately.
 ///
@@ -74,7 +72,7 @@ fn exchange(connection: &mut Connection, mode: ReadMode, keys: &[Key], most: usi
     replies.chunks(6).map(|replies| decode(replies, most)).collect()
 }
 
-fn decode(replies: &[Value], most: usize) -> RedisResult<History> {
+pub(super) fn decode(replies: &[Value], most: usize) -> RedisResult<History> {
     let [time, open, totals, log, minor, failed] = replies else { return Err(malformed()) };
     for reply in replies {
         if let Value::ServerError(err) = reply {
@@ -97,10 +95,9 @@ fn decode(replies: &[Value], most: usize) -> RedisResult<History> {
     Ok(history)
 }
 
-/// Parses a key's `stored` run counters, and adds the failures from the stream `failed`, which lists the newest first.
+/// Parses and folds a key's `stored` totals, and adds the failures from the stream `failed`, which lists the newest first.
 pub(super) fn totals(stored: &Value, failed: &Value) -> Totals {
-    let mut totals: Totals =
-        text(stored).and_then(|json| serde_json::from_slice(json.as_bytes()).ok()).unwrap_or_default();
+    let mut totals = QueuedTotals::parse(&text(stored).unwrap_or_default()).folded();
     totals.keep_failures(&items(failed).iter().rev().filter_map(entry).map(|(_, it)| it).collect::<Vec<_>>());
     totals
 }

@@ -5,8 +5,8 @@
 //! `queue` has the waiters' ids and the hash `waiters` their entries. The sorted set `gone` has claim ids scored by
 //! expiry: a plain id is a tombstone, and an id prefixed with `c:` is a revocation. The sorted set `index` orders the
 //! entries of `holders`; only the script reads it, and rebuilds it if it is lost. `recovery.lua`, `pins.lua` and
-//! `server.lua` describe the side keys `awaited`, `cleared`, `created`, `pins` and `promoted`, `log.lua` those of the
-//! log, `options.lua` `slots`, `build` and `displaced`, and `once.lua` the side key `once`.
+//! `server.lua` describe the side keys `awaited`, `cleared`, `created`, `pins` and `promoted`, `log.lua` and
+//! `totals.lua` those of the log, `options.lua` `slots`, `build` and `displaced`, and `once.lua` the side key `once`.
 //!
 //! A tombstone (about 140 bytes) keeps late requests from reviving a claim, and lasts a minute longer than the lease
 //! would have. Once a key has 64, a claim that its owner ended with every request answered gets a tombstone of just a

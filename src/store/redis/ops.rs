@@ -1,6 +1,7 @@
 //! Runs an operation through the Lua script, and handles the recovery information in its reply.
 
 mod batch;
+mod fold;
 mod sweep;
 mod vote;
 
@@ -8,6 +9,7 @@ use std::time::Duration;
 
 use redis::{Value, cmd};
 
+pub(super) use self::fold::DueFold;
 use super::Redis;
 use super::acl::rights::Purpose;
 use super::claims::is_leased;
@@ -21,7 +23,7 @@ use crate::claim::{ClaimId, Detail, Op, OpResult};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
 use crate::store::StoreErrorKind::{Cancelled, Config, Refused};
-use crate::store::{OpRequest, Outcome, Pace, Recovery, StoreError, StoreResult, policy};
+use crate::store::{Intent, OpRequest, Outcome, Pace, Recovery, StoreError, StoreResult, policy};
 use crate::text::short_ms;
 use crate::timing;
 
@@ -50,10 +52,16 @@ impl Redis {
         outcome
     }
 
-    fn prepare(&self, OpRequest { key, op, note, .. }: OpRequest<'_>, sent: BootInstant) -> Call {
+    fn prepare(&self, OpRequest { key, op, note, intent, .. }: OpRequest<'_>, sent: BootInstant) -> Call {
         let least_left = self.grace.least_left(self.client.loading_at(), sent);
-        let call = Call::of(key, op).logging(self.retention, note);
+        let call = if intent == Intent::Append { Call::of_append(key, op.id()) } else { Call::of(key, op) };
+        let call = call.logging(self.retention, note);
         call.recovering(key, self.grace.lengths(), least_left, self.witnesses.of(key, op, sent))
+    }
+
+    /// Makes a call that concerns no claim of this client take part in recovery.
+    fn without_witness(&self, key: &Key, call: Call) -> Call {
+        call.recovering(key, self.grace.lengths(), Duration::ZERO, None)
     }
 
     /// Updates the claim's client-side state from `reply`, and returns the operation's outcome.
@@ -145,7 +153,7 @@ impl Redis {
     fn call(&mut self, key: &Key, op: &Op, call: &Call, deadline: BootInstant) -> StoreResult<Value> {
         self.client.await_overdue_pop(op, deadline)?;
         let is_importing = self.client.is_importing();
-        self.client.request((Purpose::Change, Some(key)), deadline, |connection| {
+        let reply = self.client.request((Purpose::Change, Some(key)), deadline, |connection| {
             let call = call.over(connection);
             let first = if is_importing { call.for_importing() } else { call.by_name() };
             let reply = match first.query(connection) {
@@ -153,7 +161,8 @@ impl Redis {
                 cached => cached,
             };
             reply.map_err(|err| probe::name_missing(connection, key, err))
-        })
+        })?;
+        Ok(self.unwrap_reply(key, call, reply))
     }
 
     fn decode(&mut self, op: &Op, value: &Value) -> DecodedReply {

@@ -100,6 +100,10 @@ impl Call {
         holders.iter().fold(call, |call, holder| call.with(&entry_text(holder)))
     }
 
+    pub(super) fn is_recovering(&self) -> bool {
+        self.args.len() > MOST_ARGS
+    }
+
     /// Completes the call for `connection`. The script cannot see a client's address, which decides the length of the
     /// grace. A call that is not [recovering](Self::recovering) ignores the further argument.
     pub(super) fn over(&self, connection: &Connection) -> Cow<'_, Self> {

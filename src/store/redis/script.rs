@@ -11,6 +11,7 @@ use super::age::AGE_KEY;
 use super::client::reply::{items, text};
 use super::layout::{ONCE_KEY, RECOVERY_KEYS, digits};
 use super::layout::{parse_entry, side_key, wake_key};
+use super::queue;
 use crate::claim::{
     AcquireRequest, AcquireResult, ClaimId, Detail, Entry, Limit, Op, OpResult, ReleaseResult, RenewRequest,
     RenewResult, RevokeResult,
@@ -25,7 +26,7 @@ use crate::text::cut;
 /// [`SHA1`].
 pub const SOURCE: &str = concat!(
     include_str!("lua/request.lua"),
-    include_str!("lua/jobs.lua"),
+    include_str!("lua/totals.lua"),
     include_str!("lua/log.lua"),
     include_str!("lua/keys.lua"),
     include_str!("lua/server.lua"),
@@ -37,7 +38,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "4533ad7726b7fb03d2beded9a4b08216f036aa7e";
+pub const SHA1: &str = "b68aed92dada133b1072a47a2e2c9a6479c68d23";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 
@@ -67,6 +68,7 @@ pub(super) fn for_importing(source: &str, key: &str, call: &Cmd) -> Cmd {
 pub struct Call {
     pub(super) keys: Vec<String>,
     retention: Retention,
+    /// A line that says how to file entries, and then the entry to log, if any.
     note: String,
     pub(super) args: Vec<String>,
 }
@@ -74,13 +76,7 @@ pub struct Call {
 impl Call {
     /// The call for `op` on `key`. The claim's metadata (`record`) is a list of JSON members, as in [`entry_text`].
     pub fn of(key: &Key, op: &Op) -> Self {
-        let sides = ["queue", "waiters", "holders", "token", "gone", "log", "index"].map(|name| side_key(key, name));
-        let logs = ["log-open", "log-totals", "log-minor", "log-failed"].map(|name| side_key(key, name));
-        let memory = ["slots", "build", "displaced"].map(|name| side_key(key, name));
-        let own = [wake_key(key, op.id())];
-        let keys = [key.to_string()].into_iter().chain(sides).chain(own).chain(logs).chain(memory).collect();
-        let empty = Self { keys, retention: Retention::default(), note: String::new(), args: Vec::new() };
-        let call = |name: &str, ttl_ms: &u64| empty.with(&name).with(&op.id()).with(ttl_ms);
+        let call = |name: &str, ttl_ms: &u64| Self::named(key, name, op.id(), *ttl_ms);
         match op {
             Op::Acquire(AcquireRequest { limit, ttl_ms, process, wait, metadata, .. }) => {
                 call("ask", ttl_ms).with_claim(*limit, *process, metadata).with(&u8::from(*wait))
@@ -99,22 +95,49 @@ impl Call {
         }
     }
 
+    /// The call that changes no claim, and so only logs. `id` is an unused claim id.
+    pub(super) fn of_append(key: &Key, id: ClaimId) -> Self {
+        Self::named(key, "append", id, 0)
+    }
+
+    /// The call that stores a `fold` of the key's totals.
+    pub(super) fn of_fold(key: &Key, fold: &str) -> Self {
+        Self::named(key, "fold", ClaimId::from_bits(0), 0).with(&fold)
+    }
+
+    fn named(key: &Key, operation: &str, id: ClaimId, ttl_ms: u64) -> Self {
+        let sides = ["queue", "waiters", "holders", "token", "gone", "log", "index"].map(|name| side_key(key, name));
+        let logs = ["log-open", "log-totals", "log-minor", "log-failed"].map(|name| side_key(key, name));
+        let memory = ["slots", "build", "displaced"].map(|name| side_key(key, name));
+        let own = [wake_key(key, id)];
+        let keys = [key.to_string()].into_iter().chain(sides).chain(own).chain(logs).chain(memory).collect();
+        let empty = Self { keys, retention: Retention::default(), note: String::new(), args: Vec::new() };
+        empty.with(&operation).with(&id).with(&ttl_ms)
+    }
+
     /// The call for one server of a quorum.
     pub fn of_ballot(key: &Key, op: &Op, ballot: &Ballot) -> Self {
-        let mut call = Self::of(key, op);
+        let mut call = if ballot.is_append { Self::of_append(key, op.id()) } else { Self::of(key, op) };
         call.keys.push(side_key(key, AGE_KEY));
         call.keys.push(side_key(key, &format!("step:{}", op.id())));
         call.args[0] = format!("{} {} {} {}", call.args[0], ballot.attempt, ms(ballot.sit_out), ms(ballot.waited));
         call
     }
 
-    /// Sets the log's retention, and the entry to append to the log, if any.
+    /// Sets the log's retention, for a client that stores no fold.
+    #[cfg(test)]
+    pub(super) fn keeping(self, retention: Retention) -> Self {
+        Self { retention, ..self }
+    }
+
+    /// Sets the log's retention, and the entry to append to the log, if any. The reply may then be wrapped, as
+    /// [`split_fold`] describes.
     #[must_use]
     pub fn logging(self, retention: Retention, note: Option<&LogEntry>) -> Self {
         // Put `result` first in the JSON, so that the script can strip it with a pattern.
-        let rest = |note: &LogEntry| LogEntry { result: None, ..note.clone() }.to_json();
-        let note = note.map(|note| format!(r#"{{"result":"{}",{}"#, word(note.result), &rest(note)[1..]));
-        Self { retention, note: note.unwrap_or_default(), ..self }
+        let rest = |note: &LogEntry| LogEntry { result: None, at_ms: 0, ..note.clone() }.to_json();
+        let text = note.map(|note| format!(r#"{{"result":"{}",{}"#, word(note.result), &rest(note)[1..]));
+        Self { retention, note: format!("{}\n{}", queue::filings(note), text.unwrap_or_default()), ..self }
     }
 
     /// The `EVALSHA` command; a server that has not cached the script replies `NOSCRIPT`.
@@ -167,6 +190,24 @@ pub struct ScriptReply {
     pub result: OpResult,
     /// The server's clock at the time, in milliseconds since 1970.
     pub now_ms: u64,
+}
+
+/// The script's request to fold a key's totals.
+pub(super) struct FoldRequest {
+    pub(super) totals: String,
+    /// Whether the fold must be stored even if it changes no alarm.
+    pub(super) is_demanded: bool,
+}
+
+/// Splits a reply into that of the operation, and the request for a fold that may be wrapped around it.
+pub(super) fn split_fold(value: Value) -> (Value, Option<FoldRequest>) {
+    if let [reply, demand, totals] = items(&value)
+        && let (Some(demand), Some(totals)) = (text(demand), text(totals))
+        && matches!(&*demand, "fold" | "look")
+    {
+        return (reply.clone(), Some(FoldRequest { totals: totals.into_owned(), is_demanded: demand == "fold" }));
+    }
+    (value, None)
 }
 
 /// Decodes the reply to `op`. The error quotes a malformed reply.
@@ -306,7 +347,8 @@ mod tests {
             ("LONGEST_VALUE", LONGEST_VALUE as u64),
             ("MOST_SHOWN", crate::store::redis::recovery::SEEN_BY_ALL as u64),
             ("MOST_MINOR", crate::job::MOST_MINOR_ENTRIES as u64),
-            ("FAILURE_AGE", ms(crate::job::FAILURE_KEPT_FOR)),
+            ("MOST_COPIES", crate::job::KEPT_FAILURES as u64),
+            ("LONG_AGE", ms(crate::job::FAILURE_KEPT_FOR)),
         ] {
             assert!(SOURCE.contains(&format!("local {name} = {value}\n")), "{name}");
         }

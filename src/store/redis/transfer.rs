@@ -11,6 +11,7 @@ use super::client::Client;
 use super::client::reads::{ReadMode, read};
 use super::client::reply::{items, text};
 use super::layout::{BUILD_KEY, ONCE_KEY, side_key};
+use super::queue::remove_unset;
 use super::{history, script};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::job::once::{self, OnceRecord, merge};
@@ -76,7 +77,7 @@ fn change_of_build(stored: &Value, metadata: &str) -> Option<Json> {
     is_higher(metadata, build_in(stored).as_deref()).then_some(change)
 }
 
-/// The change that merges `imported` into a key's run counters and failures. Only the counters are checked for
+/// The change that merges `imported` into a key's totals and failures. Only the counters are checked for
 /// concurrent changes, because every new failure changes them too.
 fn change_of_totals(stored: &Value, failed: &Value, imported: &Totals, retention: Retention) -> Option<Json> {
     let mut totals = history::totals(stored, failed);
@@ -161,7 +162,7 @@ impl Client {
     }
 }
 
-/// The change that stores a key's run counters and last failures as `lua/log.lua` does, if the `reads` still hold.
+/// The change that stores a key's totals and last failures as `lua/log.lua` does, if the `reads` still hold.
 fn change_to(mut totals: Totals, retention: Retention, reads: &[Json]) -> Json {
     let failures = totals.kept_failures().to_vec();
     totals.forget_failures_before(u64::MAX);
@@ -183,11 +184,4 @@ fn change_to(mut totals: Totals, retention: Retention, reads: &[Json]) -> Json {
         return json!({"reads": reads, "writes": writes});
     }
     json!({"reads": reads, "writes": writes, "expiry": expiry})
-}
-
-/// Recursively removes null members and a zero `due_ms`, both of which Lua would treat as true.
-fn remove_unset(value: &mut Json) {
-    let Some(members) = value.as_object_mut() else { return };
-    members.retain(|name, value| !(value.is_null() || name == "due_ms" && *value == 0));
-    members.values_mut().for_each(remove_unset);
 }

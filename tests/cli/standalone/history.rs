@@ -28,6 +28,52 @@ fn logging_a_run_takes_no_request_of_its_own() {
     assert_eq!(fixture.rlock(["stats", "--json"]).done().json()[0]["runs"], 2);
 }
 
+/// The totals of `job` as they are stored, which is what 0.8.0 reads.
+fn stored_totals(server: &Server) -> serde_json::Value {
+    let text: String = redis::cmd("GET").arg("job:rlock1:log-totals:{job}").query(&mut server.connect()).unwrap();
+    serde_json::from_str(&text).unwrap()
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn only_a_run_that_can_change_an_alarm_takes_a_third_request() {
+    let fixture = on_a_server();
+    fixture.run("other", &["true"]).done().is(0, "");
+    for (args, code, requests) in [
+        (&["true"][..], 0, 2),
+        (&["--name=dump", "false"], 1, 3),
+        (&["--name=dump", "true"], 0, 3),
+        (&["--name=dump", "true"], 0, 2),
+        (&["--name=prune", "--expect=1h", "true"], 0, 3),
+        (&["--name=dump", "true"], 0, 2),
+        (&["--name=prune", "true"], 0, 3),
+    ] {
+        let before = fixture.server().calls("evalsha");
+        fixture.run("job", args).done().code(code);
+        assert_eq!(fixture.server().calls("evalsha") - before, requests, "{args:?}");
+        assert_eq!(stored_totals(fixture.server())["queue"]["items"].is_null(), requests == 3, "{args:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn whatever_logs_a_failure_or_an_operators_act_also_folds_it() {
+    let fixture = on_a_server();
+    let is_folded = || stored_totals(fixture.server())["queue"]["items"].is_null();
+    fixture.run("job", &["-k", "other", "false"]).done().code(1);
+    assert!(is_folded());
+    for line in ["retire --dismiss job", "freeze job --for 1h", "unfreeze job", "retire job"] {
+        fixture.rlock(line.split(' ')).done().code(0);
+        assert!(is_folded(), "{line}");
+    }
+
+    // The next holder folds a loss before it starts, since it may never release either.
+    fixture.rlock(["acquire", "--ttl=1s", "-k", "job"]).done().code(0);
+    let _holder = fixture.run("job", &["-c", "echo > up; exec sleep 600"]).start();
+    fixture.written("up");
+    assert!(is_folded() && stored_totals(fixture.server())["runs"]["lost"] == 1);
+}
+
 #[test]
 #[ignore = "needs Redis"]
 fn a_quorum_counts_each_run_once_and_has_no_queue_to_bound() {

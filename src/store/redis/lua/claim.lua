@@ -279,6 +279,11 @@ function operations.amend()
   return { 'renewed', now, held.ends - now, 0 }
 end
 
+-- Changes no claim. Like every operation, it logs the expired leases, and then the request's entry.
+function operations.append()
+  return { 'unknown', now }
+end
+
 function operations.drop()
   -- Discard a grant's unread wake-up, but keep a revocation's: the holder still needs it.
   if own_tombstone ~= 'condemned' then
@@ -377,7 +382,13 @@ local function apply(name, operation)
     redis.pcall('HSET', WAITERS, '', '')
     redis.pcall('HDEL', WAITERS, '')
   end
-  return recovery.wrap(reply, put_off, leased)
+  return totals.wrap(recovery.wrap(reply, put_off, leased))
+end
+
+-- A fold changes only the totals.
+if request.fold then
+  totals.store_fold(cjson.decode(request.fold), now)
+  return totals.wrap({ 'folded', now })
 end
 
 -- A quorum's request goes on to vote.lua.

@@ -1,9 +1,9 @@
 
--- The log of a lock, as history.rs describes it.
+-- The log of a lock, and the counters of its runs.
 --
--- LOG is a stream whose entries have one field of JSON, MINOR the same for minor entries, and FAILED for copies of the
--- last failures. TOTALS is JSON. OPEN has a copy of each holder whose run is not counted yet: the key itself expires
--- with its last lease, and would take the record of that loss with it.
+-- LOG is a stream whose entries have one field of JSON, MINOR the same for minor entries, and COPIES for the entries
+-- whose filing asks for a copy. OPEN has each holder whose run is not counted yet: the key itself expires with its last
+-- lease, and would take the record of that loss with it.
 
 local log = {}
 do
@@ -14,17 +14,10 @@ do
   local BUCKETS = { 100, 1000, 10000, 60000, 300000, 900000, 3600000, 14400000, 86400000 }
   local REMEMBERED = 32 * 13
   local MOST_MINOR = 500
-  local KEPT_FAILURES = 20
-  local MOST_DISMISSED = 32
-  local MOST_FREEZES = 8
-  local MOST_PROGRAMS = 8
-  local OUTLASTS_MS = 86400000
+  local MOST_COPIES = 20
   local RECENT_RUNS = 10
-  local FAILURE_AGE = 34560000000
-  local LONGEST_AGE = string.format('%.0f', math.max(tonumber(retention.totals_age), FAILURE_AGE))
   local has_expiry = {}
   local id_ms, sequence
-  local jobs
 
   -- Sets the time for new log entries. Their ids have it to the microsecond, and then a count, so that a reader can
   -- merge the log's streams in order.
@@ -35,7 +28,7 @@ do
 
   local function append(stream, json)
     local most = stream == MINOR and math.min(tonumber(retention.entries), MOST_MINOR)
-      or stream == FAILED and KEPT_FAILURES
+      or stream == COPIES and MOST_COPIES
       or retention.entries
     sequence = sequence + 1
     local added = redis.pcall('XADD', stream, 'MAXLEN', most, string.format('%.0f-%.0f', id_ms, sequence), 'entry', json)
@@ -58,11 +51,6 @@ do
     return histogram
   end
 
-  local function read_totals()
-    local is_json, totals = pcall(cjson.decode, redis.call('GET', TOTALS) or '{}')
-    return is_json and type(totals) == 'table' and totals.runs and totals or { runs = {}, finished = '', lost = '' }
-  end
-
   local function with_members(json, ...)
     return string.sub(json, 1, -2) .. ',' .. string.format(...) .. '}'
   end
@@ -71,317 +59,99 @@ do
     return entry.result == 'busy' and entry.cause ~= 'timed_out'
   end
 
-  local function is_hold(entry)
-    return string.find(entry.record, ',"cmd":"rlock hold"', 1, true)
-  end
-
-  -- Whether the entry is from `acquire` or `hold`, which run no command. Mirrors LogEntry::cannot_succeed.
-  local function cannot_succeed(entry)
-    return string.find(entry.record, ',"cmd":"rlock acquire"', 1, true) or is_hold(entry)
-  end
-
-  local function is_freeze(entry)
-    return string.find(entry.record, ',"freeze":', 1, true)
-  end
-
-  local function is_retired(totals)
-    return totals.expected and totals.expected.retired
-  end
-
-  -- Returns the per-job state, or an empty table if it is stale or the key is retired. Mirrors Totals::take_jobs.
-  local function take_jobs(totals)
-    return totals.jobs_success_ms == totals.last_success_ms and not is_retired(totals) and totals.jobs or {}
-  end
-
-  -- Stores the per-job state beside the key's run counters in `totals`. Mirrors Totals::set_jobs.
-  local function set_jobs(totals, all)
-    totals.jobs = next(all) and all
-    totals.jobs_success_ms = totals.last_success_ms
-  end
-
-  -- How many milliseconds the totals are kept, and whether a job is failing or expected. Mirrors Totals::kept_for.
-  local function kept_for(totals)
-    local every = totals.expected and totals.expected.every_ms or 0
-    local is_failing = totals.reader_failure or totals.writer_failure or totals.programs
-    for _, job in pairs(take_jobs(totals)) do
-      if not job.replaced then
-        every = math.max(every, job.expected and job.expected.every_ms or 0)
-        is_failing = is_failing or job.failure
-      end
-    end
-    local is_awaited = every > 0 or is_failing
-    return is_awaited and string.format('%.0f', LONGEST_AGE + every) or retention.totals_age, is_awaited
-  end
-
-  -- Whether a TTL would let the server evict a key. What raises an alarm then has none, and sweep.rs removes it.
-  local function is_ttl_unsafe()
-    return PINS and pins.are_needed()
-  end
-
-  local function write_totals(totals)
-    local age, is_awaited = kept_for(totals)
-    totals.expires_ms = is_awaited and is_ttl_unsafe() and id_ms + age or nil
-    redis.call('SET', TOTALS, cjson.encode(totals), unpack(totals.expires_ms and {} or { 'PX', age }))
-  end
-
-  -- Adds a run to the counters and histograms, and returns the entry to log. Mirrors Totals::count_run.
-  local function add_to_counts(totals, entry, json, now)
-    local is_heard = entry.limit ~= 0 or not totals.has_writer
-    if is_retired(totals) then
-      is_heard = not is_skip(entry)
-    end
-    if is_heard then
-      totals.expected = jobs.expected_after(totals.expected, entry, now)
-    end
-    if not is_skip(entry) then
-      local busy = (totals.runs.busy or 0) - (totals.timeouts or 0)
-      json = with_members(json, '"earlier":{"busy":%.0f,"already_done":%.0f,"run_ms":%.0f}',
-        busy, totals.already_done or 0, totals.last_run_ms or 0)
-      totals.last_run_ms = now
-      totals.recent = totals.recent or {}
-      table.insert(totals.recent, entry.result)
-      if #totals.recent > RECENT_RUNS then
-        table.remove(totals.recent, 1)
-      end
-    end
-    if entry.outcome == 'already_done' then
-      totals.already_done = (totals.already_done or 0) + 1
-    else
-      totals.runs[entry.result] = (totals.runs[entry.result] or 0) + 1
-      if entry.result == 'busy' and (not entry.cause or entry.cause == 'timed_out') then
-        totals.blocked_ms = now
-      end
-    end
-    if entry.cause == 'timed_out' then
-      totals.timeouts = (totals.timeouts or 0) + 1
-    end
-    totals.held = observe(totals.held, entry.held_ms)
-    totals.waited = observe(totals.waited, entry.waited_ms)
-    return json
-  end
-
-  -- Updates the key's last success and unresolved failures. Mirrors Totals::track_health.
-  local function track_health(totals, entry, json, now)
-    local is_reader = entry.limit == 0
-    local slot = is_reader and 'reader_failure' or 'writer_failure'
-    if entry.result == 'released' then
-      if totals[slot] and cannot_succeed(cjson.decode(totals[slot])) then
-        totals[slot] = nil
-      end
-      if is_hold(entry) then
-        totals.last_hold_ms = { math.max(now - (entry.held_ms or 0), 0), now }
-      end
-      return
-    elseif not is_reader and not totals.has_writer then
-      totals.has_writer = true
-      if totals.last_success_ms == totals.reader_success_ms then
-        totals.last_success_ms = nil
-      end
-    end
-    if entry.result == 'succeeded' then
-      totals.reader_failure = nil
-      if is_reader then
-        totals.reader_success_ms = now
-      else
-        totals.writer_failure = nil
-      end
-      if not is_reader or not totals.has_writer then
-        totals.last_success_ms = now
-      end
-    elseif not is_skip(entry) then
-      totals[slot] = with_members(json, '"at_ms":%.0f', now)
-    end
-  end
-
-  local function owner_of(entry)
-    local is_json, owner = pcall(cjson.decode, '{' .. entry.record .. '}')
-    return is_json and owner
-  end
-
-  -- Mirrors LogEntry::makes_up_for.
-  local function makes_up_for(entry, has_failed, failure)
-    local has_succeeded = entry.result == 'succeeded'
-    if entry.event == 'step' then
-      has_succeeded = not has_failed and failure.event == 'step' and failure.id ~= entry.id
-    end
-    if not has_succeeded or entry.limit == 0 and failure.limit ~= 0 then
-      return false
-    end
-    local own, failed = owner_of(entry), owner_of(failure)
-    if own and own.once_name and failed.once_name then
-      return own.once_name == failed.once_name
-    end
-    local is_retry = own and failed.once and (own.once == failed.once or entry.marked) and not own.once_name
-    return own and (own.cmd == failed.cmd or own.cmd == 'true' or is_retry)
-  end
-
-  -- Updates the last failure of each step, and each program without a name. Mirrors FailedPrograms::add.
-  local function track_programs(totals, entry, json, now, has_failed)
-    local programs = totals.programs or {}
-    for program, failed in pairs(programs) do
-      if now >= failed.at_ms + OUTLASTS_MS or makes_up_for(entry, has_failed, cjson.decode(failed.failure)) then
-        programs[program] = nil
-      end
-    end
-    local is_exempt = entry.cause == 'stopped' or entry.outcome == 'interrupted' or entry.code == 127
-      or entry.cause == 'unnamed_job'
-    local owner = has_failed and not is_exempt and not cannot_succeed(entry) and owner_of(entry)
-    local program = owner and owner.cmd
-    if owner and owner.once_name then
-      program = entry.event == 'step' and type(owner.once_name) == 'string' and '/' .. owner.once_name
-    end
-    if type(program) == 'string' then
-      programs[program] = nil
-      jobs.make_room(programs, MOST_PROGRAMS, function(failed) return failed.at_ms end)
-      programs[program] = { at_ms = now, failure = with_members(json, '"at_ms":%.0f', now) }
-    end
-    totals.programs = next(programs) and programs
-  end
-
-  -- Moves the end of the freeze that is in force, or else adds one. Mirrors Freezes::add.
-  local function add_freeze(totals, entry, now)
-    local freezes, from = totals.freezes or {}, math.max(now - (entry.held_ms or 0), 0)
-    while freezes[1] and freezes[#freezes][2] >= from do
-      from = math.min(from, table.remove(freezes)[1])
-    end
-    table.insert(freezes, { from, now + (entry.left_ms or 0) })
-    totals.freezes = { unpack(freezes, math.max(#freezes - MOST_FREEZES + 1, 1)) }
-  end
-
-  local function has_failure_besides(totals, claim_id)
-    for _, text in pairs({ reader = totals.reader_failure, writer = totals.writer_failure }) do
-      local failure = cjson.decode(text)
-      if failure.id ~= claim_id and failure.at_ms >= (totals.last_success_ms or 0) then
-        return true
-      end
-    end
-    return false
-  end
-
-  -- Adds the result of a step under `acquire`, and returns whether it failed. Mirrors Totals::add_step.
-  local function add_step(totals, entry, json, now)
-    local slot = entry.limit == 0 and 'reader_failure' or 'writer_failure'
-    local has_failed = entry.outcome ~= 'ran' or entry.code ~= 0 or entry.cause ~= nil
-    local failure = totals[slot] and cjson.decode(totals[slot])
-    if has_failed then
-      totals[slot] = with_members(json, '"at_ms":%.0f', now)
-    elseif failure and failure.event == 'step' and failure.id ~= entry.id then
-      totals[slot] = nil
-    end
-    track_programs(totals, entry, json, now, has_failed)
-    return has_failed
-  end
-
   local function without_result(json)
     return (string.gsub(json, '^{"result":"[%a_]*",', '{'))
   end
 
-  -- Counts a run unless it is a duplicate. Returns the entry to log, and whether it failed. Mirrors Totals::add_run.
-  local function add_run(totals, entry, json, now)
-    local tag = string.sub(entry.id, -12) .. ' '
+  -- Adds a run to the counters and histograms, and returns the entry to log.
+  local function count_run(all, entry, json, now)
+    if not is_skip(entry) then
+      local busy = (all.runs.busy or 0) - (all.timeouts or 0)
+      json = with_members(json, '"earlier":{"busy":%.0f,"already_done":%.0f,"run_ms":%.0f}',
+        busy, all.already_done or 0, all.last_run_ms or 0)
+      all.last_run_ms = now
+      all.recent = all.recent or {}
+      table.insert(all.recent, entry.result)
+      if #all.recent > RECENT_RUNS then
+        table.remove(all.recent, 1)
+      end
+    end
+    if entry.outcome == 'already_done' then
+      all.already_done = (all.already_done or 0) + 1
+    else
+      all.runs[entry.result] = (all.runs[entry.result] or 0) + 1
+      if entry.result == 'busy' and (not entry.cause or entry.cause == 'timed_out') then
+        all.blocked_ms = now
+      end
+    end
+    if entry.cause == 'timed_out' then
+      all.timeouts = (all.timeouts or 0) + 1
+    end
+    all.held = observe(all.held, entry.held_ms)
+    all.waited = observe(all.waited, entry.waited_ms)
+    return json
+  end
+
+  local function tag_of(claim_id)
+    return string.sub(claim_id, -12) .. ' '
+  end
+
+  -- Notes the end of a run. Returns whether to count it, or nil for a duplicate. Mirrors Totals::count_end.
+  local function note_end(all, entry, was_lost)
+    local tag = tag_of(entry.id)
     local is_finished = entry.event == 'finished'
-    local was_lost = string.find(totals.lost, tag, 1, true)
     local is_open = redis.call('HDEL', OPEN, entry.id) == 1 and not was_lost
-    if is_finished and string.find(totals.finished, tag, 1, true) then
-      return
+    if is_finished and string.find(all.finished, tag, 1, true) then
+      return nil
     elseif is_finished then
-      totals.finished = string.sub(tag .. totals.finished, 1, REMEMBERED)
-      totals.lost = string.gsub(totals.lost, tag, '')
+      all.finished = string.sub(tag .. all.finished, 1, REMEMBERED)
+      all.lost = string.gsub(all.lost, tag, '')
     elseif is_open then
-      totals.lost = string.sub(tag .. totals.lost, 1, REMEMBERED)
+      all.lost = string.sub(tag .. all.lost, 1, REMEMBERED)
+    end
+
+    if string.find(entry.record, ',"freeze":', 1, true) then
+      return false
     end
     local has_ended_itself = entry.result == 'succeeded' or entry.result == 'failed'
-    local is_news = not entry.held_ms or has_ended_itself or entry.renewals and not was_lost
-    if not (is_open or is_finished and is_news) or is_freeze(entry) then
-      return without_result(json), false
-    end
-    local all = take_jobs(totals)
-    json = add_to_counts(totals, entry, json, now)
-    local is_latest = not (was_lost and entry.result == 'succeeded' and has_failure_besides(totals, entry.id))
-    local has_failed = not is_skip(entry) and entry.result ~= 'succeeded' and entry.result ~= 'released'
-    if is_latest then
-      track_health(totals, entry, json, now)
-      track_programs(totals, entry, json, now, has_failed)
-    end
-    if not is_retired(totals) and not cannot_succeed(entry) then
-      jobs.add(all, entry, json, now, is_skip(entry), is_latest)
-    end
-    set_jobs(totals, all)
-    return json, has_failed
+    local is_news = not entry.held_ms or has_ended_itself or entry.renewals ~= nil and not was_lost
+    return is_open or is_finished and is_news
   end
 
-  -- Retires the jobs and clears the failures listed in `ends`. Mirrors Totals::dismiss.
-  local function dismiss(totals, ends, now)
-    local all = take_jobs(totals)
-    local is_ended = {}
-    for _, line in ipairs(ends.jobs) do
-      jobs.retire(all, line, now)
-    end
-    for _, id in ipairs(ends.failures) do
-      is_ended[id] = true
-      totals.dismissed = totals.dismissed or {}
-      totals.dismissed[id] = now
-      jobs.make_room(totals.dismissed, MOST_DISMISSED + 1, tonumber)
-    end
-    for label, until_ms in pairs(ends.excused or {}) do
-      totals.excused = totals.excused or {}
-      totals.excused[label] = math.max(totals.excused[label] or 0, until_ms)
-    end
-    for _ in pairs(ends.excused or {}) do
-      jobs.make_room(totals.excused, MOST_DISMISSED + 1, tonumber)
-    end
-    local function if_kept(failure)
-      return failure and not is_ended[cjson.decode(failure).id] and failure or nil
-    end
-    jobs.retain_failures(all, if_kept)
-    set_jobs(totals, all)
-    totals.reader_failure = if_kept(totals.reader_failure)
-    totals.writer_failure = if_kept(totals.writer_failure)
-  end
-
-  -- Adds an entry to the key's run counters and the log, as text because cjson would round its token. Mirrors
-  -- Totals::add.
-  local function count_run(json, now)
-    jobs = jobs or load_jobs()
+  -- Counts, queues and logs an entry as the filing `kind` says. It stays text, because cjson would round its token.
+  local function add(json, kind, now)
     local entry = cjson.decode(json)
-    local totals = read_totals()
-    -- Split off `stderr`, the entry's last JSON field. Only the stream of failures keeps it.
+    local filing = request.filings ~= '' and cjson.decode(request.filings)[kind] or { priority = 3, is_end = true }
+    local all = totals.read(now)
+    -- Split off `stderr`, the entry's last JSON field. Only the copy keeps it.
     local stderr_at = entry.stderr and string.find(json, ',"stderr":"', 1, true)
     local stderr = stderr_at and string.sub(json, stderr_at) or '}'
-    local has_failed
     json = string.sub(json, 1, -#stderr - 1) .. '}'
-    if entry.event == 'step' then
-      json = without_result(json)
-      has_failed = add_step(totals, entry, json, now)
-    elseif entry.event == 'retired' then
-      json = without_result(json)
-      totals.expected = { at_ms = now, retired = true }
-      totals.retired_ms = now
-      totals.reader_failure = nil
-      totals.writer_failure = nil
-      totals.programs = nil
-      set_jobs(totals, {})
-    elseif entry.event == 'dismissed' then
-      json = without_result(json)
-      dismiss(totals, entry.ends, now)
-    else
-      if entry.event == 'frozen' or entry.event == 'condemned' and is_freeze(entry) then
-        add_freeze(totals, entry, now)
-      end
-      json, has_failed = add_run(totals, entry, json, now)
-    end
-    if not json then
+
+    local was_lost = filing.is_end and string.find(all.lost, tag_of(entry.id), 1, true) ~= nil
+    local is_counted = filing.is_end and note_end(all, entry, was_lost)
+    if filing.is_end and is_counted == nil then
       return
     end
-    totals.kept_ms = tonumber(retention.totals_age)
-    write_totals(totals)
+    json = is_counted and count_run(all, entry, json, now) or without_result(json)
+
+    local has_effect = is_counted or not filing.is_end
+    if has_effect or filing.is_always_queued then
+      totals.enqueue(all, {
+        entry = with_members(json, '"at_ms":%.0f', now), priority = filing.priority, previews = filing.previews,
+        was_lost = was_lost or nil, at_ms = now, from_ms = math.max(now - (entry.held_ms or 0), 0),
+      })
+    end
+    all.kept_ms = tonumber(retention.totals_age)
+    totals.write(all, now)
+
     append(is_skip(entry) and MINOR or LOG, json)
-    if has_failed then
-      append(FAILED, string.sub(json, 1, -2) .. stderr)
+    if has_effect and filing.is_copied then
+      append(COPIES, string.sub(json, 1, -2) .. stderr)
     end
     -- Redis 6.0 has no MINID; there, old entries stay until the stream is full or expires.
     local oldest = string.format('%.0f', math.max(now - retention.age, 0))
-    for _, stream in ipairs({ LOG, MINOR, FAILED }) do
+    for _, stream in ipairs({ LOG, MINOR, COPIES }) do
       redis.pcall('XTRIM', stream, 'MINID', oldest)
     end
   end
@@ -405,7 +175,7 @@ do
   function log.event(now, event, e, field, ms)
     local members = members_of(event, e, field, ms)
     if event == 'lost' and e.id ~= RENEWING then
-      return count_run('{"result":"lost",' .. members, now)
+      return add('{"result":"lost",' .. members, e.limit == 0 and 'shared_loss' or 'loss', now)
     elseif event == 'released' and request.note == '' then
       redis.call('HDEL', OPEN, e.id)
     end
@@ -417,22 +187,22 @@ do
 
   -- Logs that the holder `e` has reclaimed its lock, and somebody else may have held it meanwhile.
   function log.unproven(e)
-    local totals = read_totals()
-    totals.unproven_reclaims = (totals.unproven_reclaims or 0) + 1
-    write_totals(totals)
+    local all = totals.read(id_ms)
+    all.unproven_reclaims = (all.unproven_reclaims or 0) + 1
+    totals.write(all, id_ms)
     append(LOG, '{"outcome":"unproven",' .. members_of('restored', e, 'held_ms', 0))
   end
 
   function log.note(now)
     if request.note ~= '' then
-      count_run(request.note, now)
+      add(request.note, 'note', now)
     end
   end
 
   function log.holder(id, text)
     redis.call('HSET', OPEN, id, text)
-    if not is_ttl_unsafe() then
-      redis.call('PEXPIRE', OPEN, LONGEST_AGE)
+    if not totals.is_ttl_unsafe() then
+      redis.call('PEXPIRE', OPEN, string.format('%.0f', totals.LONGEST_AGE))
     end
   end
 
@@ -463,7 +233,7 @@ do
     if retention.entries == '0' or request.note == '' then
       return false
     end
-    local is_read, totals = pcall(read_totals)
-    return is_read and string.find(totals.finished, string.sub(request.id, -12) .. ' ', 1, true)
+    local is_read, all = pcall(totals.read, id_ms)
+    return is_read and string.find(all.finished, tag_of(request.id), 1, true)
   end
 end

@@ -3,12 +3,12 @@
 
 -- The lock's key and its side keys, which layout.rs describes. WAKE is the wake list of the request's claim.
 local KEY, QUEUE, WAITERS, HOLDERS, TOKEN, GONE, LOG, INDEX, WAKE,
-  OPEN, TOTALS, MINOR, FAILED, SLOTS, BUILD, DISPLACED = unpack(KEYS)
+  OPEN, TOTALS, MINOR, COPIES, SLOTS, BUILD, DISPLACED = unpack(KEYS)
 -- The further keys of a request that takes part in recovery.
 local AWAITED, PINS, PROMOTED, CREATED, CLEARED
 -- The further keys of a request to one server of a quorum.
 local AGE, STEP
--- pins.lua fills this in. log.lua comes before it, and needs it too.
+-- pins.lua fills this in. totals.lua comes before it, and needs it too.
 local pins
 
 -- All times are in milliseconds.
@@ -21,13 +21,16 @@ do
   local RECOVERY_ARGS = 12
   local WITNESSED_ENTRIES = 19
 
-  local most_entries, entry_age, totals_age, note, operation, id, ttl = unpack(ARGV)
+  local most_entries, entry_age, totals_age, logged, operation, id, ttl = unpack(ARGV)
+  local filings, note = string.match(logged, '^([^\n]*)\n?(.*)$')
   request = {
     -- The limits of the log, as text.
     retention = { entries = most_entries, age = entry_age, totals_age = totals_age },
     -- An entry for the log, as JSON that starts with its result, or else empty.
     note = note,
-    -- ask (acquire), renew, amend, finish, drop (release) or condemn (revoke).
+    -- How to file that entry, and a loss, as JSON. Empty if the client does not fold.
+    filings = filings,
+    -- ask (acquire), renew, amend, finish, drop (release), condemn (revoke), append or fold.
     operation = operation,
     id = id,
     ttl = tonumber(ttl),
@@ -65,6 +68,8 @@ do
     request.metadata = metadata
   elseif request.operation == 'finish' then
     request.lease_left = tonumber(ARGV[OPERATION_ARGS])
+  elseif request.operation == 'fold' then
+    request.fold = ARGV[OPERATION_ARGS]
   end
 
   if #KEYS == COMMON_KEYS + RECOVERY_KEYS then

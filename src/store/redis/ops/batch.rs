@@ -33,12 +33,13 @@ impl Redis {
 
         let mut results = Vec::new();
         let mut swept_for = None;
-        for ((OpRequest { key, op, .. }, call), value) in batch.iter().zip(&calls).zip(&values) {
+        for ((OpRequest { key, op, .. }, call), value) in batch.iter().zip(&calls).zip(values) {
             if matches!(value, Value::ServerError(_)) {
                 results.push(None);
                 continue;
             }
-            let reply = self.decode(op, value);
+            let value = self.unwrap_reply(key, call, value);
+            let reply = self.decode(op, &value);
             let envelope = envelope_of(&reply);
             let outcome = self.conclude(key, op, call, sent, reply);
             results.push(Some(Outcome { warning: self.warning.take(), ..outcome }));

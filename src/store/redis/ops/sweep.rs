@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use redis::cmd;
 
-use crate::claim::{ClaimId, Op};
+use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::StoreResult;
@@ -46,17 +46,22 @@ impl Redis {
         if next == 0 {
             names.extend(self.scan_sides(0, deadline)?.1);
         }
-        // Repeat the release on a key with claims. It affects no claim here, but like every operation it removes the
-        // copies of expired claims, and logs their runs as lost.
-        let release = |key| {
-            let call = Call::of(&key, &Op::Release { id, ttl_ms: 0 }).logging(self.retention, None);
-            call.recovering(&key, self.grace.lengths(), Duration::ZERO, None).by_name()
-        };
+
+        // Append nothing to the log of a key with claims. Like every operation, that removes the copies of expired
+        // claims, and logs their runs as lost.
+        let visit = |key| (self.without_witness(&key, Call::of_append(&key, id).logging(self.retention, None)), key);
+        let visits: Vec<_> = some_keys(&names, &["pins", "log-open"], id).take(MOST_EXAMINED).map(visit).collect();
         let expire = |key: Key| cmd("EVAL").arg(EXPIRE).arg(2).arg(key.as_str()).arg(side_key(&key, TOTALS)).clone();
-        let claimed = some_keys(&names, &["pins", "log-open"], id).take(MOST_EXAMINED).map(release);
-        let commands: Vec<_> = claimed.chain(some_keys(&names, &[TOTALS], id).take(MOST_TOTALS).map(expire)).collect();
-        if !commands.is_empty() {
+        let mut commands: Vec<_> = visits.iter().map(|(call, _)| call.by_name()).collect();
+        commands.extend(some_keys(&names, &[TOTALS], id).take(MOST_TOTALS).map(expire));
+        if commands.is_empty() {
+            return Ok(());
+        }
+
+        let replies =
             self.client.request((Purpose::Watch, None), deadline, |connection| connection.pipeline(&commands))?;
+        for ((call, key), reply) in visits.iter().zip(replies) {
+            self.unwrap_reply(key, call, reply);
         }
         Ok(())
     }

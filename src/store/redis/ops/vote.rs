@@ -61,6 +61,10 @@ impl Redis {
         let sits_out = value.as_ref().is_ok_and(|value| items(value).first().and_then(text).as_deref() == Some(YOUNG));
         let result = value.and_then(|value| self.decode(op, &value)).map(|(_, reply, _)| reply.result);
         self.record_result(key, op, &call, &result);
+        // The votes of a try must be close together in time, so a fold waits for the write-back.
+        if !matches!(op, Op::Acquire(_)) {
+            self.fold_after(op, deadline);
+        }
         Outcome { recovery: sits_out.then_some(Recovery::SitOut), ..Outcome::new(result, self.connection()) }
     }
 }

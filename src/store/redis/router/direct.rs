@@ -80,7 +80,11 @@ impl Router {
     fn direct(url: RedisUrl, options: Options, cancel: Cancel) -> Self {
         let name = url.to_string();
         let topology = Topology::of_one(url.endpoint.clone());
-        Self { name, is_direct: true, topology, ..Self::new(Deployment::of_node(url), options, cancel) }
+        let mut router = Self::new(Deployment::of_node(url), options, cancel);
+        router.name = name;
+        router.is_direct = true;
+        router.topology = topology;
+        router
     }
 
     /// The client of the server that the URL names.

@@ -31,13 +31,11 @@ impl Router {
         let open = move |cancel: &Cancel| {
             let known = peers.iter().filter(|peer| deployment.seeds.iter().all(|seed| seed.endpoint != **peer));
             let seeds = deployment.seeds.iter().cloned().chain(known.map(|peer| deployment.peer(peer))).collect();
-            let router = Self {
-                name: name.clone(),
-                is_direct,
-                topology: topology.only_masters(),
-                discovery: Discovery::of(seeds, &deployment, &options).ok().filter(|_| !is_direct),
-                ..Self::new(deployment.clone(), options.clone(), cancel.clone())
-            };
+            let mut router = Self::new(deployment.clone(), options.clone(), cancel.clone());
+            router.name.clone_from(&name);
+            router.is_direct = is_direct;
+            router.topology = topology.only_masters();
+            router.discovery = Discovery::of(seeds, &deployment, &options).ok().filter(|_| !is_direct);
             (router, in_turn.clone())
         };
         let may_have_spare = self.nodes.first().is_some_and(|node| node.client.may_have_spare());

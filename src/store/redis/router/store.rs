@@ -74,6 +74,10 @@ impl Locking for Router {
         // `--store-timeout`, not `--wait`.
         let is_failing_over = mem::take(&mut self.is_failing_over) || is_acquire && is_answered && result.is_err();
         let recovery = recovery.or(is_failing_over.then_some(Recovery::Grace));
+
+        if let (Ok(_), Some(node)) = (&result, self.nodes.first_mut()) {
+            node.fold_after(request.op, deadline);
+        }
         Outcome { detail, recovery, pace, ..Outcome::of(result, self) }
     }
 
@@ -115,6 +119,17 @@ impl Locking for Router {
 
     fn take_warning(&mut self) -> Option<String> {
         self.nodes.iter_mut().find_map(|node| node.warning.take())
+    }
+
+    fn writes_on_close(&self) -> bool {
+        self.nodes.iter().any(Redis::is_fold_due)
+    }
+}
+
+impl Drop for Router {
+    fn drop(&mut self) {
+        let deadline = BootInstant::now() + timing::FOLD_TIMEOUT;
+        self.nodes.iter_mut().for_each(|node| node.fold(deadline));
     }
 }
 

@@ -190,10 +190,8 @@ impl Comparison {
         commands.extend(step.before.iter().cloned());
         // Disable trimming by age: stream ids can follow the server's real clock, which is decades behind the test's.
         let forever = Retention { age: Duration::from_micros(BEGINNING_US), ..Retention::default() };
-        let timed = Call::of(&key, &step.op)
-            .logging(forever, None)
-            .with(&(self.now_us / 1_000_000))
-            .with(&(self.now_us % 1_000_000));
+        let timed =
+            Call::of(&key, &step.op).keeping(forever).with(&(self.now_us / 1_000_000)).with(&(self.now_us % 1_000_000));
         commands.push(timed.command("EVALSHA", &self.scripts[0]));
         // Prune expired entries from the set of superseded waiters: the Lua script does so only when it adds one.
         commands.push(Cmd::zrembyscore(side("displaced"), "-inf", self.now_us / 1000));

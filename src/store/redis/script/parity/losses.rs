@@ -309,7 +309,7 @@ impl<'a> Round<'a> {
         let uptime = now_us / 1_000_000 - self.started_s;
         let info = format!("\r\nuptime_in_seconds:{uptime}\r\nmaxmemory_policy:{policy}\r\n");
         let forever = Retention { age: Duration::from_micros(BEGINNING_US), ..Retention::default() };
-        let call = Call::of(&self.key, op).logging(forever, None);
+        let call = Call::of(&self.key, op).keeping(forever);
         let grace = Duration::from_millis(grace_ms);
         let call = call.recovering(
             &self.key,

@@ -57,6 +57,8 @@ pub(super) struct Events {
     names: &'static [&'static str],
     timetables: u64,
     failure_percent: u64,
+    /// How many of the runs have a schedule.
+    scheduled_percent: u64,
     pace_ms: u64,
     timetable: Timetable,
     /// The claims that were granted and have not reported their end, whether or not they still hold.
@@ -91,6 +93,7 @@ impl Events {
             names: &NAMES[..random.pick(&[0, 0, 1, 4])],
             timetables: random.pick(&[2, 4, 99]),
             failure_percent: random.pick(&[15, 50, 85]),
+            scheduled_percent: 70,
             timetable: timetable(&mut random),
             pace_ms: random.pick(&[HOUR_MS / 30, 6 * HOUR_MS]),
             claims: Vec::new(),
@@ -113,6 +116,11 @@ impl Events {
             },
             _ => drawn,
         }
+    }
+
+    /// If `is_plain`, makes failures and schedules rare, so that most entries may wait for their fold.
+    pub(super) fn plain_if(self, is_plain: bool) -> Self {
+        if is_plain { Self { failure_percent: 10, scheduled_percent: 3, ..self } } else { self }
     }
 
     fn id(&mut self) -> ClaimId {
@@ -140,7 +148,7 @@ impl Events {
         let is_run = ![ACQUIRE, HOLD].contains(&program);
         let once_name = name.filter(|_| is_run);
         let has_once = is_run && random.percent(60);
-        let expect_ms = random.percent(70).then(|| random.pick(&[1, 24, 168]) * HOUR_MS);
+        let expect_ms = random.percent(self.scheduled_percent).then(|| random.pick(&[1, 24, 168]) * HOUR_MS);
         let timetable = expect_ms.filter(|_| random.percent(80)).map(|_| random.below(timetables));
         // Map some timetable checksums to the same schedule, as happens with one schedule in two time zones.
         let schedule = timetable.filter(|_| random.percent(90)).map(|number| format!("*/{} * * * *", number * 2 / 3));
