@@ -253,6 +253,18 @@ mod tests {
     }
 
     #[test]
+    fn a_merge_keeps_a_refusal_that_has_outlasted_a_success() {
+        let mut jobs = Jobs::default();
+        let refusal = LogEntry::finished(ExitKind::Usage, 64).with_cause(Some(crate::job::Cause::UnnamedJob));
+        for (at_ms, program, end) in [(1, "vacuum", refusal), (2, "backup", LogEntry::finished(ExitKind::Ok, 0))] {
+            let metadata = format!(r#""pid":1,"cmd":"{program}","once":"v7""#);
+            jobs.add(&LogEntry { at_ms, metadata, ..end }, true);
+        }
+        let refusals = |jobs: &Jobs| jobs.iter().filter_map(|(_, job)| job.failure()).count();
+        assert_eq!([refusals(&jobs), refusals(&jobs.clone().with_imported(&jobs))], [1, 1]);
+    }
+
+    #[test]
     fn a_server_that_has_lost_its_data_hides_no_job_of_the_quorum() {
         for second_command in [1, 2] {
             let [mut whole, mut emptied] = [Jobs::default(), Jobs::default()];

@@ -1,8 +1,8 @@
 //! Converts what earlier releases have stored, as it is read. No other module in `job/` knows a release.
 //!
 //! 0.8.0 may still write to the same store, so these members are written for it, although this release could do without
-//! them: `jobs_success_ms` in the totals, and `by_hand_ms` in a job's `manual`. [`Totals`] and [`Job`] pass on the
-//! members that they do not know.
+//! them: `jobs_success_ms` in the totals, and `by_hand_ms` in a job's `manual`. `preview.rs` and `late.rs` deal
+//! with its runs on Redis. [`Totals`] and [`Job`] pass on the members that they do not know.
 //!
 //! Some old data cannot be converted, because a fact is missing. The rules take it as absent:
 //!
@@ -14,6 +14,9 @@
 //! | a line's `schedule`, and a job's `args` | 0.4.0 |
 //! | a job's `done` | up to 0.5.0 |
 //! | a job's `successes`, so that only the entries have them | up to 0.7.0 |
+
+mod late;
+mod preview;
 
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

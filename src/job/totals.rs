@@ -5,9 +5,7 @@
 
 mod excerpt;
 mod freezes;
-mod late;
 mod merge;
-mod preview;
 mod queue;
 
 use std::collections::BTreeMap;
@@ -18,8 +16,8 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::excerpt::Excerpt;
 pub(super) use self::freezes::Freezes;
-use super::failures::{FailedPrograms, FailureScope, Success, SuccessKind};
 pub(crate) use self::queue::{QueuedEntry, Urgency};
+use super::failures::{FailedPrograms, FailureScope, Success, SuccessKind};
 use super::log::{Earlier, FAILURE_KEPT_FOR, STDERR, Skips};
 use super::schedule::expectation::Expectation;
 use super::{
@@ -129,7 +127,7 @@ pub struct Totals {
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) freezes: Freezes,
     #[serde(skip_serializing_if = "is_default")]
-    programs: FailedPrograms,
+    pub(super) programs: FailedPrograms,
     /// The results of the last runs, oldest first and without skips.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) recent: Vec<RunResult>,
@@ -166,7 +164,7 @@ impl Totals {
 
     /// Applies a counted entry to the state of the key's jobs. It neither reads nor changes the counters. `was_lost` is
     /// whether the entry's run had been counted as lost before.
-    fn fold(&mut self, entry: &LogEntry, was_lost: bool) {
+    pub(super) fn fold(&mut self, entry: &LogEntry, was_lost: bool) {
         if entry.is_retirement() {
             self.expected = Expectation::retired_at(entry.at_ms);
             self.retired_ms = Some(entry.at_ms);
@@ -229,7 +227,7 @@ impl Totals {
         make_room(&mut self.dismissed, MOST_DISMISSED + 1, |at_ms| *at_ms);
     }
 
-    fn is_dismissed(&self, failure: &LogEntry) -> bool {
+    pub(super) fn is_dismissed(&self, failure: &LogEntry) -> bool {
         failure.id.and_then(|id| self.dismissed.get(&id)) >= Some(&failure.at_ms)
     }
 

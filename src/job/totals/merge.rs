@@ -65,7 +65,7 @@ impl Totals {
     }
 
     /// Keeps the later value of each timestamp.
-    pub(super) fn merge_times(&mut self, other: &Self) {
+    pub(in crate::job) fn merge_times(&mut self, other: &Self) {
         self.last_success_ms = self.success_ms(other.has_writer).max(other.success_ms(self.has_writer));
         self.has_writer |= other.has_writer;
         self.reader_success_ms = self.reader_success_ms.max(other.reader_success_ms);

@@ -2,9 +2,8 @@
 
 use super::Totals;
 use crate::claim::{ClaimId, metadata};
-use crate::job::jobs::Job;
 use crate::job::schedule::expectation::Expectation;
-use crate::job::{JobSchedule, LogEntry, LogEvent};
+use crate::job::{Job, JobSchedule, LogEntry, LogEvent};
 
 /// An entry that is counted, but not folded yet.
 pub(crate) struct QueuedEntry {
@@ -87,7 +86,7 @@ impl Totals {
         if self.expected.retired || self.expected.every_ms > 0 {
             watched.expected = Some(self.expected);
         }
-        for (line, job) in self.jobs() {
+        for (line, job) in self.jobs().iter() {
             if line.is_scheduled() {
                 watched.scheduled.push(job.clone());
             } else {

@@ -84,7 +84,8 @@ impl Job {
 
     /// The job's failure, unless it has succeeded since, at `success_ms`. A merge knows nothing else of that success.
     fn failure_since(&self, success_ms: Option<u64>) -> Option<String> {
-        if self.failed_ms() >= success_ms { self.failure.clone() } else { None }
+        // A refusal outlasts the job's successes, so a success that this store has seen has not ended it.
+        if self.failed_ms().max(self.success_ms) >= success_ms { self.failure.clone() } else { None }
     }
 
     /// The failed hosts that remain after a merge with `other`.

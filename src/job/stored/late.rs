@@ -2,13 +2,11 @@
 
 use std::cmp::max_by_key;
 
-use super::Totals;
-use super::queue::QueuedEntry;
-use crate::job::LogEntry;
+use crate::job::{LogEntry, QueuedEntry, Totals};
 
 impl Totals {
     /// Folds the `late` entries, and then takes back what they have done to anything newer.
-    pub(super) fn fold_late(&mut self, late: &[QueuedEntry]) {
+    pub(in crate::job) fn fold_late(&mut self, late: &[QueuedEntry]) {
         // A retirement has ended all that came before it, apart from freezes.
         let is_relevant = |entry: &LogEntry| entry.moves_freeze() || Some(entry.at_ms) > self.last_retirement_ms();
         let late: Vec<_> = late.iter().filter(|it| is_relevant(&it.entry)).collect();
@@ -17,7 +15,6 @@ impl Totals {
         for queued in late {
             self.fold(&queued.entry, queued.was_lost);
         }
-        let mut jobs = self.take_jobs();
         let open = self.failures();
 
         self.merge_times(&newer);
@@ -35,7 +32,7 @@ impl Totals {
             self.programs.add(&failure);
         }
 
-        jobs = jobs.with_imported(&newer.current_jobs().cloned().unwrap_or_default());
+        let mut jobs = self.jobs().clone().with_imported(newer.jobs());
         jobs.retain_failures(|failure| !self.is_dismissed(failure));
         self.set_jobs(jobs);
     }

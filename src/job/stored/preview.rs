@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::claim::{Limit, metadata};
+use crate::claim::metadata;
 use crate::job::{LogEntry, RunResult};
 
 /// A member of the totals that the store sets when it queues an entry.
@@ -30,7 +30,7 @@ enum PreviewValue {
 impl LogEntry {
     pub(crate) fn previews(&self) -> Vec<Preview> {
         let set = |member, value| Preview { member, value, unless: None };
-        let is_reader = self.limit == Some(Limit::SHARED);
+        let is_reader = self.is_reader();
         // 0.8.0 discards the jobs if these two differ.
         let success = ["last_success_ms", "jobs_success_ms"].map(|member| set(member, PreviewValue::Time));
 
