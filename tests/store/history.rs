@@ -131,7 +131,7 @@ fn an_append_leaves_no_tombstone_on_the_local_store() {
 #[test]
 #[ignore = "needs Redis"]
 fn an_append_leaves_no_tombstone_on_redis() {
-    let server = Server::start();
+    let server = kit::Server::start();
     let store = &mut *open(&server.url()).0;
     let has_tombstone = || redis::cmd("EXISTS").arg("job:rlock1:gone:{job}").query(&mut server.connect()) == Ok(true);
     store.append(&key("job"), &note(1, Busy), ample()).result.unwrap();
