@@ -61,7 +61,7 @@ pub(crate) use self::schedule::once_per::{KeySet, OncePer};
 pub(crate) use self::totals::Excerpt;
 use self::totals::Freezes;
 pub use self::totals::{BUCKETS_MS, Histogram, Totals};
-pub(crate) use self::totals::{QueuedEntry, Urgency};
+pub(crate) use self::totals::{FoldUrgency, QueuedEntry};
 #[cfg(test)]
 pub(crate) use self::{log::RetiredItems, schedule::due::Due};
 

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::excerpt::Excerpt;
 pub(super) use self::freezes::Freezes;
-pub(crate) use self::queue::{QueuedEntry, Urgency};
+pub(crate) use self::queue::{FoldUrgency, QueuedEntry};
 use super::failures::{FailedPrograms, FailureScope, Success, SuccessKind};
 use super::log::{Earlier, FAILURE_KEPT_FOR, STDERR, Skips};
 use super::schedule::expectation::Expectation;

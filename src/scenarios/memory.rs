@@ -102,6 +102,11 @@ impl MemoryStore {
     }
 }
 
+/// The answer to a request that no scenario makes. Only the fleet moves claims, and it does so directly.
+fn not_simulated<T>() -> StoreResult<T> {
+    Err(StoreErrorKind::Config.error("the store in memory does not simulate this request"))
+}
+
 impl Locking for MemoryStore {
     fn name(&self) -> String {
         "the store".into()
@@ -120,15 +125,15 @@ impl Locking for MemoryStore {
     }
 
     fn apply(&mut self, _: OpRequest<'_>, _: BootInstant) -> Outcome {
-        unimplemented!("only the fleet moves claims")
+        Outcome::new(not_simulated(), self.connection())
     }
 
     fn wait(&mut self, _: &[(&Key, ClaimId)], _: BootInstant) -> StoreResult<Option<ClaimId>> {
-        unimplemented!()
+        not_simulated()
     }
 
     fn refresh_interval(&self, _: usize, _: Option<Duration>) -> Duration {
-        unimplemented!()
+        crate::timing::REFRESH
     }
 
     fn inspect(&mut self, key: &Key, _: BootInstant) -> StoreResult<KeyStatus> {
@@ -136,11 +141,11 @@ impl Locking for MemoryStore {
     }
 
     fn remove_foreign(&mut self, _: &Key, _: &Foreign, _: BootInstant) -> StoreResult<bool> {
-        unimplemented!()
+        not_simulated()
     }
 
     fn diagnose(&mut self, _: &DoctorRequest, _: Duration) -> StoreResult<DoctorReport> {
-        unimplemented!()
+        not_simulated()
     }
 
     fn take_warning(&mut self) -> Option<String> {
@@ -195,11 +200,11 @@ impl Records for MemoryStore {
 
 impl Transfers for MemoryStore {
     fn read_work(&mut self, _: &[Key], _: BootInstant) -> StoreResult<Vec<Work>> {
-        unimplemented!()
+        not_simulated()
     }
 
     fn merge(&mut self, _: &[(Key, Merge)], _: BootInstant) -> StoreResult<()> {
-        unimplemented!()
+        not_simulated()
     }
 
     fn has_clock_tokens(&self) -> bool {

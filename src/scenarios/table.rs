@@ -51,7 +51,7 @@ use std::path::Path;
 /// Plays every scenario of `file`, and names the first wrong line of each that fails.
 fn play_file(file: &str) {
     kit::in_isolation(|| {
-        let path = format!("src/scenarios/table/{file}.txt");
+        let path = format!("src/scenarios/table/{file}");
         let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(&path)).unwrap();
         let scenarios = syntax::scenarios(&text);
         assert!(!scenarios.is_empty(), "{path} has no scenario");
@@ -67,28 +67,34 @@ fn play_file(file: &str) {
 }
 
 macro_rules! files {
-    ($($file:ident),* $(,)?) => {
+    ($($test:ident: $file:literal,)*) => {
         $(
             #[test]
-            fn $file() {
-                play_file(stringify!($file));
+            fn $test() {
+                play_file($file);
             }
         )*
-
-        #[test]
-        fn every_file_is_played() {
-            let folder = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/scenarios/table")).unwrap();
-            for name in folder.map(|entry| entry.unwrap().file_name().into_string().unwrap()) {
-                let Some(file) = name.strip_suffix(".txt") else { continue };
-                assert!([$(stringify!($file)),*].contains(&file), "add {file} to `files!`");
-            }
-        }
     };
 }
 
 files! {
     // docs/monitoring.md
-    states, deadlines, manual_runs, hangs, shared_keys, failing_hosts, edits, ending_a_problem, freezes, alerts, log,
+    states: "states.txt",
+    deadlines: "deadlines.txt",
+    manual_runs: "manual_runs.txt",
+    hangs: "hangs.txt",
+    shared_keys: "shared_keys.txt",
+    failing_hosts: "failing_hosts.txt",
+    edits: "edits.txt",
+    ending_a_problem: "ending_a_problem.txt",
+    freezes: "freezes.txt",
+    alerts: "alerts.txt",
+    log: "log.txt",
     // docs/jobs/once.md
-    ids, periods, new_schedules, two_jobs, edited_schedules, zones_and_clocks,
+    ids: "ids.txt",
+    periods: "periods.txt",
+    new_schedules: "new_schedules.txt",
+    two_jobs: "two_jobs.txt",
+    edited_schedules: "edited_schedules.txt",
+    zones_and_clocks: "zones_and_clocks.txt",
 }

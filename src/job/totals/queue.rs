@@ -16,7 +16,7 @@ pub(crate) struct QueuedEntry {
 
 /// How soon an entry must be folded. Every reader folds the queue too, so this matters only for how long the store
 /// keeps the totals, for what a full queue may drop, and for readers that know no queue.
-pub(crate) enum Urgency {
+pub(crate) enum FoldUrgency {
     Never,
     /// At once if it changes what is [`Watched`].
     IfWatched,
@@ -36,19 +36,19 @@ impl LogEntry {
         self.event == LogEvent::Frozen || self.event == LogEvent::Revoked && metadata::is_freeze(&self.metadata)
     }
 
-    pub(crate) fn urgency(&self) -> Urgency {
+    pub(crate) fn urgency(&self) -> FoldUrgency {
         if self.is_failure() || self.is_retirement() || self.is_dismissal() || self.moves_freeze() {
             // `-- ./backup` has failed, or an operator has acted.
-            Urgency::Vital
+            FoldUrgency::Vital
         } else if self.owner().is_some_and(|owner| owner.expect_ms.is_some()) {
             // `--once-per day -- ./backup` moves a deadline, even if it is skipped.
-            Urgency::AtOnce
+            FoldUrgency::AtOnce
         } else if self.is_skip() {
             // `--skip -- ./sync` has found the key busy.
-            Urgency::Never
+            FoldUrgency::Never
         } else {
             // `-- ./backup` has succeeded. That may end a failure, or be a manual run of a scheduled job.
-            Urgency::IfWatched
+            FoldUrgency::IfWatched
         }
     }
 }

@@ -21,14 +21,14 @@ use serde_json::{Map, Value, json};
 
 use crate::claim::Limit;
 use crate::clock::ms;
-use crate::job::{FAILURE_KEPT_FOR, LogEntry, LogEvent, QueuedEntry, RunResult, Totals, Urgency};
+use crate::job::{FAILURE_KEPT_FOR, FoldUrgency, LogEntry, LogEvent, QueuedEntry, RunResult, Totals};
 
 /// The end of the totals' text if this release's script has written it. Every other writer drops it.
 const SIGNATURE: char = '\n';
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Queue {
+struct StoredQueue {
     /// Changes with each fold, and when another writer has overtaken the queue.
     version: u64,
     /// How many items it has ever had.
@@ -66,10 +66,10 @@ pub(super) fn filings(note: Option<&LogEntry>) -> String {
 
 fn filing(entry: &LogEntry) -> Value {
     let priority = match entry.urgency() {
-        Urgency::Never => 0,
-        Urgency::IfWatched => 1,
-        Urgency::AtOnce => 2,
-        Urgency::Vital => 3,
+        FoldUrgency::Never => 0,
+        FoldUrgency::IfWatched => 1,
+        FoldUrgency::AtOnce => 2,
+        FoldUrgency::Vital => 3,
     };
     let previews = entry.previews();
     json!({
@@ -96,7 +96,7 @@ impl QueuedTotals {
     pub(super) fn parse(text: &str) -> Self {
         let mut members: Map<String, Value> = serde_json::from_slice(text.as_bytes()).unwrap_or_default();
         members.remove("expires_ms");
-        let queue = members.remove("queue").and_then(|queue| Queue::deserialize(queue).ok()).unwrap_or_default();
+        let queue = members.remove("queue").and_then(|queue| StoredQueue::deserialize(queue).ok()).unwrap_or_default();
 
         // Another writer has built on the previews, so they stay.
         let is_overtaken = !text.ends_with(SIGNATURE);
