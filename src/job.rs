@@ -58,6 +58,7 @@ pub use self::log::{
 };
 use self::run::Run;
 pub(crate) use self::schedule::once_per::{KeySet, OncePer};
+pub(crate) use self::stored::Preview;
 pub(crate) use self::totals::Excerpt;
 use self::totals::Freezes;
 pub use self::totals::{BUCKETS_MS, Histogram, Totals};

@@ -28,8 +28,6 @@ pub(crate) const ACQUIRE: &str = "rlock acquire";
 pub(crate) const HOLD: &str = "rlock hold";
 
 const CMD: &str = "cmd";
-const EXPECT_MS: &str = "expect_ms";
-const DUE_MS: &str = "due_ms";
 const ACQUIRED: &str = "acquired";
 const FREEZE: &str = "freeze";
 const FREEZES: &str = "freezes";
@@ -168,21 +166,6 @@ pub(crate) fn may_skip_after_grant(metadata: &str) -> bool {
     has(metadata, ONCE) || has(metadata, SET_SIZE) && !has(metadata, ACQUIRED)
 }
 
-/// The longest time that the job allows between two successes.
-pub(crate) fn expect_ms(metadata: &str) -> Option<u64> {
-    number_in(metadata, EXPECT_MS)
-}
-
-/// Reads from a claim's `metadata` when its job's next period ends, if the job has a schedule.
-pub(crate) fn due_ms(metadata: &str) -> Option<u64> {
-    number_in(metadata, DUE_MS)
-}
-
-/// Whether `rlock acquire` made the claim.
-pub(crate) fn is_acquired(metadata: &str) -> bool {
-    member(metadata, ACQUIRED).is_some()
-}
-
 /// Whether `rlock freeze` made the claim.
 pub(crate) fn is_freeze(metadata: &str) -> bool {
     has(metadata, FREEZE)
@@ -207,10 +190,6 @@ fn member(metadata: &str, name: &str) -> Option<Value> {
 /// escaped.
 fn has(metadata: &str, member: &str) -> bool {
     metadata.contains(&format!(r#","{member}":"#))
-}
-
-fn number_in(metadata: &str, member: &str) -> Option<u64> {
-    metadata.split_once(&format!(r#","{member}":"#))?.1.split(',').next()?.parse().ok()
 }
 
 #[cfg(test)]

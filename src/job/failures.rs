@@ -6,12 +6,12 @@
 //! | scope | which failures | what shows as `failing` |
 //! |---|---|---|
 //! | the key, once for readers and once for writers | all | each |
-//! | the program | see [`LogEntry::failed_program`] | each, for [`OUTLASTS_MS`] |
+//! | the program | see [`LogEntry::failed_program`] | each, for 24 hours |
 //! | the job | see [`Run::has_failed_for_job`] | each |
 //! | the job's host | see [`Run::has_failed_for_host`] | a repeated one, for a week plus two periods |
 //!
 //! [`Success::ends`] is the only rule for successes. `rlock retire` also ends failures, and `health/failures.rs` hides
-//! those that need nobody's attention.
+//! those that need nobody's attention. `once/attempt/objections.rs` decides which run is refused for lack of a name.
 
 mod hosts;
 mod programs;
@@ -93,7 +93,7 @@ impl<'a> Success<'a> {
                 SuccessKind::Run => !is_lesser,
                 // Yesterday's pipeline has failed in a step, and today's gets through one.
                 SuccessKind::Step => has_same_lock && repeats_step,
-                // A script with `hold` was killed, and the next one ends cleanly. It can do no better.
+                // A script with `hold` was killed, and the next one ends cleanly. A `hold` never succeeds.
                 SuccessKind::Release => has_same_lock && failure.cannot_succeed(),
             },
 

@@ -30,7 +30,6 @@ pub(crate) use self::remedies::Remedy;
 pub(crate) use self::stuck::{MOST_FREEZE_WAIT_MS, MOST_KEPT_OPEN_MS};
 use crate::claim::ClaimId;
 use crate::claim::freeze::Freeze;
-use crate::claim::metadata;
 use crate::exit::Error;
 use crate::job::{Freezes, History, Job, JobSchedule, Jobs, LogEntry, MOST_JOBS};
 
@@ -144,8 +143,9 @@ impl<'a> Health<'a> {
         configured: &'a Configured,
     ) -> Self {
         grants.sort_by_cached_key(|grant| grant.at_ms);
-        let is_held = grants.first().map_or(is_foreign, |oldest| metadata::is_acquired(&oldest.metadata));
-        let acquired: Vec<_> = grants.extract_if(.., |grant| metadata::is_acquired(&grant.metadata)).collect();
+        let is_acquired = |grant: &LogEntry| grant.owner().is_some_and(|owner| owner.acquired);
+        let is_held = grants.first().map_or(is_foreign, is_acquired);
+        let acquired: Vec<_> = grants.extract_if(.., |grant| is_acquired(grant)).collect();
         let mut jobs = log.totals.jobs().clone();
         let mut running = Vec::new();
         for grant in grants.iter().filter(|grant| Some(grant.at_ms) > log.totals.last_retirement_ms()) {
@@ -224,14 +224,23 @@ impl<'a> Health<'a> {
         let totals = &self.log.totals;
         let retired_ms = self.jobs.iter().filter(|(_, job)| job.is_retired()).map(|(_, job)| job.at_ms()).max();
         let are_all_retired = self.jobs().next().is_none() && retired_ms > totals.last_run_ms;
-        match totals.last_success_ms {
-            _ if self.frozen_until_ms.is_some() => JobState::Frozen,
-            _ if self.is_held => JobState::Held,
-            _ if !self.runs.is_empty() => JobState::Running,
-            _ if totals.expected.retired || are_all_retired && self.configured.every.is_none() => JobState::Retired,
-            _ if totals.count() == 0 => JobState::Missing,
-            Some(_) => JobState::Ok,
-            None => JobState::Idle,
+
+        if self.frozen_until_ms.is_some() {
+            JobState::Frozen
+        } else if self.is_held {
+            JobState::Held
+        } else if !self.runs.is_empty() {
+            JobState::Running
+        } else if totals.expected.retired || are_all_retired && self.configured.every.is_none() {
+            // After `retire db`, or after `retire --job dump db` for the last job, unless the config file expects one.
+            JobState::Retired
+        } else if totals.count() == 0 {
+            JobState::Missing
+        } else if totals.last_success_ms.is_some() {
+            JobState::Ok
+        } else {
+            // `--skip -- backup` has only ever found the key busy.
+            JobState::Idle
         }
     }
 

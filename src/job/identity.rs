@@ -1,7 +1,11 @@
 //! Decides which of a key's jobs a run belongs to. It changes nothing: `jobs.rs` applies the verdict.
 //!
-//! A job is kept once for each of its [lines](JobSchedule). Two lines are of *the same job* if they have the same name,
-//! or else no name and the same command line. Steps, `acquire` and `hold` belong to no job.
+//! A job is kept once for each of its [lines](JobSchedule). **A run with the name and the schedule of a known line
+//! belongs to it, whatever its command.** So `--expect 26h -- backup` and `--expect 26h -- vacuum` are one job, and only
+//! the failures of their programs tell them apart.
+//!
+//! Two different lines are of *the same job* if they have the same name, or else no name and the same command line.
+//! Steps, `acquire` and `hold` belong to no job.
 
 mod edits;
 mod line;

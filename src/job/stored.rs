@@ -21,6 +21,7 @@ mod preview;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+pub(crate) use self::preview::Preview;
 use super::log::{PLAIN_CMD, RECORDED};
 use super::schedule::period::Interval;
 use super::{Job, Jobs, KeySet, LogEntry, OncePer, Run, Totals, name_in};

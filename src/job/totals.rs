@@ -80,7 +80,7 @@ impl Histogram {
 pub struct Totals {
     /// When the last successful run ended, in milliseconds since 1970.
     pub last_success_ms: Option<u64>,
-    /// For how many milliseconds after the last run these counters are kept, at least.
+    /// For how many milliseconds after the last run the totals are kept, at least.
     pub kept_ms: Option<u64>,
     /// The number of runs by result, without those that were already done.
     pub runs: BTreeMap<RunResult, u64>,
@@ -450,7 +450,7 @@ impl Totals {
         self.expected.overdue_at_ms(self.last_success_ms)
     }
 
-    /// How long to keep these counters after the last run: `usual`, or longer if a run is in progress, or if the key
+    /// How long to keep the totals after the last run: `usual`, or longer if a run is in progress, or if the key
     /// or any of its jobs expects a success or has an unresolved failure.
     pub(crate) fn kept_for(&self, usual: Duration, has_open_run: bool) -> Duration {
         let mut every_ms = self.expected.every_ms;

@@ -238,7 +238,7 @@ fn unfolded_runs(fixture: &Fixture<impl TestStore>) {
         }
     };
     Present.run(fixture, "-k queued --name dump", "true").done().code(0);
-    Latest.on(fixture, "check queued --max-age 1h").done().code(0);
+    Latest.on(fixture, "check queued --name dump --max-age 1h").done().code(0);
     Latest.run(fixture, "-k queued --name dump", "false").done().code(1);
     both_exit(1);
     Present.run(fixture, "-k queued --name dump", "true").done().code(0);
@@ -252,7 +252,7 @@ fn unfolded_runs(fixture: &Fixture<impl TestStore>) {
     std::mem::forget(store);
     both_exit(1);
     Latest.run(fixture, "-k queued --name prune", "true").done().code(0);
-    Present.on(fixture, "status queued").done().code(1);
+    both_exit(1);
     Present.run(fixture, "-k queued --name prune", "true").done().code(0);
     both_exit(1);
 }

@@ -139,11 +139,8 @@ proptest! {
         let owner = Owner { pid: Some(1), ..owner };
         prop_assert_eq!(&Owner::from_members(&owner.to_members()), &owner);
         let metadata = owner.to_metadata(options);
-        prop_assert_eq!(expect_ms(&metadata), owner.expect_ms);
-        prop_assert_eq!(due_ms(&metadata), owner.due_ms);
         prop_assert_eq!(Owner::from_members(&metadata).pause_at_most_ms, owner.pause_at_most_ms);
         prop_assert_eq!(is_freeze(&metadata), owner.freeze);
-        prop_assert_eq!(is_acquired(&metadata), owner.acquired);
         prop_assert_eq!(is_acquire_or_hold(&metadata), matches!(owner.cmd.as_deref(), Some(ACQUIRE | HOLD)));
         let may_skip = owner.once.is_some() || owner.set_size > 0 && !owner.acquired;
         prop_assert_eq!(may_skip_after_grant(&metadata), may_skip);

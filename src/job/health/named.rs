@@ -1,4 +1,4 @@
-//! Divides a key's health among its jobs, by their `--name`. All runs without a name count as one job.
+//! Divides a key's health among the rows of `status`: one for each `--name`, and one for all jobs without a name.
 
 use std::collections::BTreeSet;
 
@@ -60,16 +60,19 @@ impl Health<'_> {
             let is_own = |line: &JobSchedule| line.given_name() == name.as_deref();
             let own = problems.iter().filter(|(_, line)| line.as_ref().is_none_or(is_own));
             let problems: Vec<_> = own.map(|(problem, _)| *problem).collect();
-            let state = problems.first().map_or_else(
-                || match activity {
-                    JobState::Running if running.iter().any(is_own) => JobState::Running,
-                    JobState::Running | JobState::Ok | JobState::Idle => {
-                        self.success_of(name.as_deref()).map_or(JobState::Idle, |_| JobState::Ok)
-                    }
-                    of_whole_key => of_whole_key,
-                },
-                |worst| worst.state(),
-            );
+            let state = if let Some(worst) = problems.first() {
+                worst.state()
+            } else if !matches!(activity, JobState::Running | JobState::Ok | JobState::Idle) {
+                // A freeze or an `acquire` concerns every job of the key.
+                activity
+            } else if running.iter().any(is_own) {
+                JobState::Running
+            } else if self.success_of(name.as_deref()).is_some() {
+                // `--name prune` is ok while `--name dump` is running.
+                JobState::Ok
+            } else {
+                JobState::Idle
+            };
             let deadline = deadlines.iter().find(|deadline| is_own(&self.job_due(deadline)));
             NamedJob { name, state, problems, deadline }
         };

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::job::is_default;
 
-/// When a scheduled job is next due and overdue. A run logs this at its end, and the store keeps it with the key's run
-/// counters. Times are milliseconds since 1970.
+/// When a scheduled job is next due and overdue. A run logs this at its end, and the store keeps it with the key's
+/// totals. Times are milliseconds since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Due {

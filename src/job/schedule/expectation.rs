@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::claim::metadata;
 use crate::job::{LogEntry, RunResult, RunVerdict, is_default};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,15 +27,25 @@ impl Expectation {
     /// to end a retirement.
     pub(crate) fn after(self, run: &LogEntry) -> Self {
         let at_ms = run.at_ms;
-        let Some(every_ms) = metadata::expect_ms(&run.metadata) else {
+        let owner = run.owner().unwrap_or_default();
+        let Some(every_ms) = owner.expect_ms else {
             return if self.retired { Self { at_ms, ..Self::default() } } else { self };
         };
+
         let is_done = matches!(run.verdict(), Some(RunVerdict::AlreadyDone | RunVerdict::Result(RunResult::Succeeded)));
-        let due_ms = match (metadata::due_ms(&run.metadata), self.every_ms) {
-            (Some(_), 1..) if !is_done => return self,
-            (Some(due_ms), _) => due_ms,
-            (None, 0) => at_ms.saturating_add(every_ms),
-            (None, _) => at_ms.saturating_add(every_ms).min(self.due_ms),
+        let is_first = self.every_ms == 0;
+        let due_ms = if let Some(due_ms) = owner.due_ms {
+            if !is_first && !is_done {
+                // `--once-per day` has failed, so the day is still owed.
+                return self;
+            }
+            due_ms
+        } else if is_first {
+            // `--expect 26h` counts from the first run, even if that fails.
+            at_ms.saturating_add(every_ms)
+        } else {
+            // A later run gains no time unless it succeeds, but `--expect 1h` in place of `26h` applies at once.
+            at_ms.saturating_add(every_ms).min(self.due_ms)
         };
         Self { at_ms, every_ms, due_ms, retired: false }
     }

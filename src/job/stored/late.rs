@@ -2,7 +2,7 @@
 
 use std::cmp::max_by_key;
 
-use crate::job::{LogEntry, QueuedEntry, Totals};
+use crate::job::{Jobs, LogEntry, QueuedEntry, Totals};
 
 impl Totals {
     /// Folds the `late` entries, and then takes back what they have done to anything newer.
@@ -11,29 +11,42 @@ impl Totals {
         let is_relevant = |entry: &LogEntry| entry.moves_freeze() || Some(entry.at_ms) > self.last_retirement_ms();
         let late: Vec<_> = late.iter().filter(|it| is_relevant(&it.entry)).collect();
         let Some(last_ms) = late.iter().map(|it| it.entry.at_ms).max() else { return };
+
+        // Remove the previews among the programs.
+        self.programs.retain(|failure| !late.iter().any(|it| it.entry.is_same_end(failure)));
         let newer = self.clone();
         for queued in late {
             self.fold(&queued.entry, queued.was_lost);
         }
-        let open = self.failures();
 
+        self.restore_failures(&newer, last_ms);
         self.merge_times(&newer);
         for [from_ms, until_ms] in newer.freezes.iter().filter(|[from_ms, _]| *from_ms > last_ms) {
             self.freezes.set(from_ms, until_ms);
         }
         self.expected = max_by_key(self.expected, newer.expected, |expected| expected.at_ms);
+        self.end_retirement_after_run();
+        self.restore_jobs(&newer);
+    }
 
-        // The newer totals have seen each late failure in its preview. What they lack of those has ended.
-        let is_newer = |failure: &LogEntry| failure.at_ms >= last_ms;
+    /// Puts back the failures of the key and its programs that `newer` has from `last_ms` on.
+    fn restore_failures(&mut self, newer: &Self, last_ms: u64) {
+        // `newer` has had each late failure as a preview. If it no longer has one, a later run has ended or replaced it.
+        let open = self.failures();
         let mut failures = newer.failures();
-        failures.retain(|failure| is_newer(failure) || open.iter().any(|it| it.is_same_end(failure)));
+        failures.retain(|failure| failure.at_ms >= last_ms || open.iter().any(|it| it.is_same_end(failure)));
         self.set_failures(&failures);
-        for failure in newer.programs.failures().filter(is_newer) {
+
+        for failure in newer.programs.failures().filter(|failure| failure.at_ms >= last_ms) {
             self.programs.add(&failure);
         }
+    }
 
-        let mut jobs = self.jobs().clone().with_imported(newer.jobs());
-        jobs.retain_failures(|failure| !self.is_dismissed(failure));
-        self.set_jobs(jobs);
+    /// Merges in the jobs of `newer`, without what a late `retire` has ended.
+    fn restore_jobs(&mut self, newer: &Self) {
+        let retired_ms = self.last_retirement_ms();
+        let mut jobs = self.jobs().clone().with_imported(&newer.jobs().clone().seen_after(retired_ms));
+        jobs.retain_failures(|failure| Some(failure.at_ms) > retired_ms && !self.is_dismissed(failure));
+        self.set_jobs(if self.expected.retired { Jobs::default() } else { jobs });
     }
 }

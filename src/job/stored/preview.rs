@@ -2,17 +2,18 @@
 
 use serde::Serialize;
 
-use crate::claim::metadata;
+use crate::claim::Owner;
 use crate::job::{LogEntry, RunResult};
 
 /// A member of the totals that the store sets when it queues an entry.
 #[derive(Serialize)]
 pub(crate) struct Preview {
-    member: &'static str,
+    /// The names that lead to the member.
+    path: Vec<String>,
     value: PreviewValue,
-    /// A member that prevents this if it is set.
+    /// The path of a member that prevents this if it is set.
     #[serde(skip_serializing_if = "Option::is_none")]
-    unless: Option<&'static str>,
+    unless: Option<Vec<String>>,
 }
 
 #[derive(Clone, Copy, Serialize)]
@@ -27,27 +28,67 @@ enum PreviewValue {
     Yes,
 }
 
+impl Preview {
+    fn new(path: &[&str], value: PreviewValue) -> Self {
+        Self { path: owned(path), value, unless: None }
+    }
+
+    fn unless(self, path: &[&str]) -> Self {
+        Self { unless: Some(owned(path)), ..self }
+    }
+}
+
 impl LogEntry {
     pub(crate) fn previews(&self) -> Vec<Preview> {
-        let set = |member, value| Preview { member, value, unless: None };
-        let is_reader = self.is_reader();
-        // 0.8.0 discards the jobs if these two differ.
-        let success = ["last_success_ms", "jobs_success_ms"].map(|member| set(member, PreviewValue::Time));
-
-        let mut previews = Vec::new();
+        let owner = self.owner().unwrap_or_default();
         if self.is_failure() {
-            // The run may be killed before its fold.
-            previews.push(set(if is_reader { "reader_failure" } else { "writer_failure" }, PreviewValue::Entry));
-        } else if self.result == Some(RunResult::Succeeded) && is_reader {
-            previews.push(set("reader_success_ms", PreviewValue::Time));
-            previews.extend(success.map(|it| Preview { unless: Some("has_writer"), ..it }));
+            of_failure(&owner, self.is_reader())
         } else if self.result == Some(RunResult::Succeeded) {
-            // `check --max-age` must not wait for the next fold.
-            previews.push(set("has_writer", PreviewValue::Yes));
-            previews.extend(success);
-        } else if self.result == Some(RunResult::Released) && metadata::is_hold(&self.metadata) {
-            previews.push(set("last_hold_ms", PreviewValue::Span));
+            of_success(&owner, self.is_reader())
+        } else if self.result == Some(RunResult::Released) && owner.is_hold() {
+            vec![Preview::new(&["last_hold_ms"], PreviewValue::Span)]
+        } else {
+            Vec::new()
         }
-        previews
     }
+}
+
+/// A failed run may be killed before its fold.
+fn of_failure(owner: &Owner, is_reader: bool) -> Vec<Preview> {
+    // Any success ends the failure of the key. As that of a program, it outlasts the successes of other jobs for a day.
+    let program = format!("//{}", owner.once_name.as_deref().or(owner.cmd.as_deref()).unwrap_or_default());
+    vec![
+        Preview::new(&[if is_reader { "reader_failure" } else { "writer_failure" }], PreviewValue::Entry),
+        Preview::new(&["programs", &program, "at_ms"], PreviewValue::Time),
+        Preview::new(&["programs", &program, "failure"], PreviewValue::Entry),
+    ]
+}
+
+/// `check --max-age` must not wait for the next fold.
+fn of_success(owner: &Owner, is_reader: bool) -> Vec<Preview> {
+    // 0.8.0 discards the jobs if these two differ.
+    let times = ["last_success_ms", "jobs_success_ms"].map(|member| Preview::new(&[member], PreviewValue::Time));
+
+    let mut previews = Vec::new();
+    if is_reader {
+        previews.push(Preview::new(&["reader_success_ms"], PreviewValue::Time));
+        previews.extend(times.map(|time| time.unless(&["has_writer"])));
+    } else {
+        previews.push(Preview::new(&["has_writer"], PreviewValue::Yes));
+        previews.extend(times);
+    }
+
+    // `--name sync -- sync` counts for every job with that name. With a schedule or another period's ID it may not,
+    // and whether a host keeps failing depends on the time of the job's previous success.
+    let is_plain = owner.expect_ms.is_none() && !owner.backfill && !owner.ahead;
+    if let (Some(name), true) = (&owner.once_name, is_plain) {
+        for member in ["at_ms", "success_ms"] {
+            previews.push(Preview::new(&["jobs", name, member], PreviewValue::Time).unless(&["jobs", name, "hosts"]));
+        }
+    }
+    previews
+}
+
+fn owned(path: &[&str]) -> Vec<String> {
+    path.iter().copied().map(String::from).collect()
 }

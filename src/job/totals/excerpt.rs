@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::Totals;
 use crate::claim::Owner;
 use crate::job::failures::FailedPrograms;
-use crate::job::{Configured, Failure, Health, History, JobSchedule, Jobs, LogEntry, is_default};
+use crate::job::{Configured, Failure, Health, History, JobSchedule, Jobs, LogEntry, RunResult, is_default};
 
 /// The failures and the jobs of a key. It has nothing that only the store's readers may see.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +26,9 @@ impl Excerpt {
     pub(crate) fn add(&mut self, entry: &LogEntry) {
         let mut totals = self.totals();
         totals.fold(&public_part(entry), false);
+        if entry.result == Some(RunResult::Succeeded) && !entry.is_reader() {
+            forget_vanished(&mut totals.jobs, entry.at_ms);
+        }
         *self = Self { failures: totals.failures(), programs: totals.programs, jobs: totals.jobs };
     }
 
@@ -80,6 +83,11 @@ impl Excerpt {
         is_expected || !self.open_failures(now_ms).is_empty()
     }
 
+    /// Whether the run that has ended at `at_ms` counts for one of these jobs.
+    pub(crate) fn has_run(&self, at_ms: u64) -> bool {
+        self.jobs.iter().any(|(_, job)| job.is_monitored() && job.at_ms() == at_ms)
+    }
+
     /// The command and the schedule of the job without a name that ran last. One with a schedule is preferred.
     pub(crate) fn unnamed_job(&self) -> Option<Owner> {
         let unnamed = self.jobs.iter().filter(|(line, job)| job.is_monitored() && line.given_name().is_none());
@@ -102,6 +110,21 @@ impl Excerpt {
     }
 }
 
+/// Ends the failure of a job without a name that has not run for a week and two periods. The file does not see `retire`,
+/// and other jobs share it, so nothing else would.
+fn forget_vanished(jobs: &mut Jobs, now_ms: u64) {
+    let mut vanished = Vec::new();
+    for (line, job) in jobs.iter() {
+        if let Some(failure) = job.failure()
+            && line.given_name().is_none()
+            && !job.remembers(failure.at_ms, now_ms)
+        {
+            vanished.push(failure.id);
+        }
+    }
+    jobs.retain_failures(|failure| !vanished.contains(&failure.id));
+}
+
 /// What the rules for identity and failures read of `entry`. It lists each member, so that a new one stays private.
 fn public_part(entry: &LogEntry) -> LogEntry {
     let owner = entry.owner().unwrap_or_default();
@@ -120,7 +143,7 @@ fn public_part(entry: &LogEntry) -> LogEntry {
         due_ms: owner.due_ms,
         timetable: owner.timetable,
         schedule: owner.schedule,
-        // Some readers find a member only after a comma.
+        // `claim/metadata.rs` finds a member by the comma before it, so `cmd` must not come first.
         pid: Some(0),
         ..Owner::default()
     };

@@ -22,15 +22,20 @@ impl Totals {
         self.merge_unknown(other);
         self.merge_times(other);
         self.expected = max_by_key(other.expected, own.expected, |expected| expected.at_ms);
-        if let Some(at_ms) = self.last_run_ms.filter(|at_ms| self.expected.retired && *at_ms > self.expected.at_ms) {
-            self.expected = Expectation { at_ms, ..Expectation::default() };
-        }
+        self.end_retirement_after_run();
         let mut failures = [other.failures_beside(&own), own.failures_beside(other)].concat();
         failures.sort_by_cached_key(|failure| failure.at_ms);
         self.set_failures(&failures);
         self.keep_failures(&other.failed);
         self.set_jobs(own.jobs_beside(other).with_imported(&other.jobs_beside(&own)));
         *self != own
+    }
+
+    /// Ends the key's retirement if a run that did not know of it has followed.
+    pub(in crate::job) fn end_retirement_after_run(&mut self) {
+        if let Some(at_ms) = self.last_run_ms.filter(|at_ms| self.expected.retired && *at_ms > self.expected.at_ms) {
+            self.expected = Expectation { at_ms, ..Expectation::default() };
+        }
     }
 
     fn merge_counters(&mut self, other: &Self) {

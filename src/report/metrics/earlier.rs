@@ -42,6 +42,11 @@ impl Author {
         if run.was_told_to_stop() { Self { program: None, ..author } } else { author }
     }
 
+    /// The run, as a failure. 0.8.0 gives a manual run the schedule of the job, so that may not be the run's own.
+    fn failed_owner(&self) -> Owner {
+        if self.program.is_some() { self.owner() } else { Owner::default() }
+    }
+
     fn owner(&self) -> Owner {
         Owner {
             cmd: self.program.clone(),
@@ -67,7 +72,7 @@ pub(super) fn import(excerpt: &mut Excerpt, text: &str, key: &Key, run: &LogEntr
 
     let mut runs = Vec::new();
     let has_failed = samples.iter().any(|sample| sample.name.is_none() && !sample.is_shared);
-    if let Some(author) = author.as_ref().filter(|_| has_unnamed && !has_failed) {
+    if let Some(author) = author.as_ref().filter(|author| has_unnamed && (!has_failed || author.program.is_none())) {
         runs.push(ended(author.owner(), run.is_reader(), 1, 0));
     }
     for FailureSample { name, is_shared, at_ms } in samples {
@@ -76,10 +81,11 @@ pub(super) fn import(excerpt: &mut Excerpt, text: &str, key: &Key, run: &LogEntr
             // A release before 0.8.0 has ignored names, so the failure may be that of the job that runs now.
             (None, None) => Owner { once_name: run.owner().and_then(|it| it.once_name), ..Owner::default() },
             // The comment is about a reader only if no writer has run since.
-            (None, Some(_)) if is_shared => Owner::default(),
+            (None, Some(_)) if is_shared && has_failed => Owner::default(),
+            (None, Some(author)) if is_shared => Owner { cmd: author.program.clone(), ..Owner::default() },
             (None, Some(author)) => {
                 runs.extend(author.earlier.iter().map(|(other, at_ms)| ended(other.owner(), false, *at_ms, 1)));
-                author.owner()
+                author.failed_owner()
             }
         };
         let failure = ended(owner, is_shared, at_ms, 1);

@@ -146,10 +146,12 @@ fn write_in_directory(directory: &Path, metrics: &str, key: &Key, run: &Measured
     replace(&file, &format!("{metrics}{}", ending(&[(key, own)], name, true, now_ms)))?;
     if others.awaits_success(now_ms) {
         let has_changed = others != others_before;
+        // `--expect 26h -- backup` may have become `--name dump -- backup`. Its last run's gauges would only grow old.
+        let last_run = if others.has_run(now_ms) { String::new() } else { without_ending(&unnamed_text) };
         let ending = ending(&[(key, others)], None, true, now_ms);
         // A program's failure may also have lapsed.
         if has_changed || !has_gauge_of(&unnamed_text, &ending) {
-            replace(&unnamed_file, &(without_ending(&unnamed_text) + &ending))?;
+            replace(&unnamed_file, &(last_run + &ending))?;
         }
     } else {
         // The file is from before the job had a name, or from a run that may never be repeated. It would only grow old.

@@ -4,7 +4,6 @@ use super::log::Item;
 use super::name::ITEM;
 use super::read::spelling;
 use super::{ABSENT, RecordChange, RecordName, RecordStore};
-use crate::claim::metadata;
 use crate::clock::BootInstant;
 use crate::job::Retention;
 use crate::key::Key;
@@ -77,7 +76,7 @@ impl LogWriter {
             self.undo(store, deadline);
         }
         // A login may be meant only for locks, but not if somebody expects the job's successes in the log.
-        let is_expected = metadata::expect_ms(&end.metadata).is_some();
+        let is_expected = end.owner().is_some_and(|owner| owner.expect_ms.is_some());
         (error.kind != Refused || is_expected).then(|| policy::not_logged(&self.key, &error))
     }
 }

@@ -16,12 +16,12 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::claim::Limit;
 use crate::clock::ms;
-use crate::job::{FAILURE_KEPT_FOR, FoldUrgency, LogEntry, LogEvent, QueuedEntry, RunResult, Totals};
+use crate::job::{FAILURE_KEPT_FOR, FoldUrgency, LogEntry, LogEvent, Preview, QueuedEntry, RunResult, Totals};
 
 /// The end of the totals' text if this release's script has written it. Every other writer drops it.
 const SIGNATURE: char = '\n';
@@ -34,7 +34,7 @@ struct StoredQueue {
     /// How many items it has ever had.
     count: u64,
     items: Vec<QueueItem>,
-    /// The members of the totals that previews have replaced.
+    /// The members of the totals that previews have replaced, each by its path as JSON.
     hidden: BTreeMap<String, HiddenMember>,
 }
 
@@ -50,35 +50,64 @@ struct QueueItem {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct HiddenMember {
+    /// `None` if the member was absent.
     value: Option<Value>,
 }
 
-/// Tells the script how to file the entry `note`, and a loss that it may find.
-pub(super) fn filings(note: Option<&LogEntry>) -> String {
-    let loss = |limit| {
-        let result = Some(RunResult::Lost);
-        filing(&LogEntry { event: LogEvent::Lost, limit: Some(limit), result, ..LogEntry::default() })
-    };
-    let mut all = json!({"loss": loss(Limit::EXCLUSIVE), "shared_loss": loss(Limit::SHARED), "note": note.map(filing)});
-    remove_unset(&mut all);
-    all.to_string()
+impl HiddenMember {
+    fn put_back(self, totals: &mut Map<String, Value>, path: &str) -> Option<Value> {
+        let mut path: Vec<String> = serde_json::from_slice(path.as_bytes()).ok()?;
+        let name = path.pop()?;
+        let parent = path.iter().try_fold(totals, |object, name| object.get_mut(name)?.as_object_mut())?;
+        match self.value {
+            Some(value) => parent.insert(name, value),
+            None => parent.remove(&name),
+        }
+    }
 }
 
-fn filing(entry: &LogEntry) -> Value {
-    let priority = match entry.urgency() {
-        FoldUrgency::Never => 0,
-        FoldUrgency::IfWatched => 1,
-        FoldUrgency::AtOnce => 2,
-        FoldUrgency::Vital => 3,
-    };
-    let previews = entry.previews();
-    json!({
-        "priority": priority,
-        "is_end": entry.is_end_of_run().then_some(true),
-        "is_always_queued": entry.moves_freeze().then_some(true),
-        "is_copied": entry.is_failure().then_some(true),
-        "previews": (!previews.is_empty()).then_some(previews),
-    })
+/// What the script is to do with an entry, besides logging it.
+#[derive(Serialize)]
+struct Filing {
+    /// The number of its [`FoldUrgency`].
+    priority: u8,
+    /// Count it as the end of a run, and queue it only if that run was not counted before.
+    is_end: bool,
+    /// Queue it even so.
+    is_always_queued: bool,
+    /// Copy it, with its stderr, to the stream of the last failures.
+    is_copied: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    previews: Vec<Preview>,
+}
+
+impl Filing {
+    fn of(entry: &LogEntry) -> Self {
+        let priority = match entry.urgency() {
+            FoldUrgency::Never => 0,
+            FoldUrgency::IfWatched => 1,
+            FoldUrgency::AtOnce => 2,
+            FoldUrgency::Vital => 3,
+        };
+        Self {
+            priority,
+            is_end: entry.is_end_of_run(),
+            is_always_queued: entry.moves_freeze(),
+            is_copied: entry.is_failure(),
+            previews: entry.previews(),
+        }
+    }
+
+    fn of_loss(limit: Limit) -> Self {
+        let result = Some(RunResult::Lost);
+        Self::of(&LogEntry { event: LogEvent::Lost, limit: Some(limit), result, ..LogEntry::default() })
+    }
+}
+
+/// Tells the script, as JSON, how to file the entry `note`, and a loss that it may find.
+pub(super) fn filings(note: Option<&LogEntry>) -> String {
+    let [loss, shared_loss] = [Limit::EXCLUSIVE, Limit::SHARED].map(Filing::of_loss);
+    json!({"loss": loss, "shared_loss": shared_loss, "note": note.map(Filing::of)}).to_string()
 }
 
 /// A key's totals as Redis has them.
@@ -101,9 +130,9 @@ impl QueuedTotals {
         // Another writer has built on the previews, so they stay.
         let is_overtaken = !text.ends_with(SIGNATURE);
         if !is_overtaken {
-            for (name, hidden) in queue.hidden {
-                members.remove(&name);
-                members.extend(hidden.value.map(|value| (name, value)));
+            // In this order, an object comes after its members.
+            for (path, hidden) in queue.hidden {
+                hidden.put_back(&mut members, &path);
             }
         }
 
@@ -147,7 +176,7 @@ impl QueuedTotals {
     }
 }
 
-/// Recursively removes null members and a zero `due_ms`, both of which Lua would treat as true.
+/// Recursively removes null members and a zero `due_ms`, which a script, and that of 0.8.0, would take for set.
 pub(super) fn remove_unset(value: &mut Value) {
     let Some(members) = value.as_object_mut() else { return };
     members.retain(|name, value| !(value.is_null() || name == "due_ms" && *value == 0));

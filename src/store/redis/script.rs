@@ -38,7 +38,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "b68aed92dada133b1072a47a2e2c9a6479c68d23";
+pub const SHA1: &str = "602752a343b3c9b72ba319fa9e91e25eb290caed";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

@@ -4,7 +4,7 @@
 //! the waiter. A running fence looks for a byte lock above its own token, and then stops its command.
 //!
 //! If the file is still locked under a lower token after 6 seconds, the waiter kills the holders and their descendants.
-//! That covers the command of a stopped `fence` or of version 0.2.0, and leftover background processes. The waiter
+//! That covers the command of a stopped `fence`, and leftover background processes. The waiter
 //! keeps waiting for an interactive shell, and for processes that it may not kill.
 
 use std::os::fd::{AsFd, OwnedFd};

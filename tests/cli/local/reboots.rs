@@ -1,4 +1,4 @@
-//! What a reboot, a power cut and systemd leave of a store. `store/local/power_cuts.rs` tries every state of the disk.
+//! What a reboot, a power cut and systemd leave of a store. `store/local/power_cut_tests.rs` tries every state of the disk.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -24,27 +24,45 @@ pub(super) fn is_in(arguments: &[OsString]) -> bool {
     }
 }
 
-/// Reads `line` only up to a command that may change the meaning of the later ones, such as `cd` or `if`.
+/// Reads `line` only up to a command that may change the meaning of the later ones, such as `cd` or `if`, or that has a
+/// word which only the shell can work out.
 fn is_in_line(line: &str, variable: impl Fn(&str) -> Option<OsString>) -> bool {
     for command in parse(line).iter().flat_map(|pipeline| &pipeline.commands) {
         let program = command.program();
-        let is_simple = !program.is_empty() && command.lists.is_empty();
-        if !is_simple || needs_shell(program) && !HARMLESS_BUILT_INS.contains(&program) {
+        let is_assignment = program.is_empty() && command.redirections.is_empty();
+        if is_assignment || !command.lists.is_empty() || needs_shell(program) && !HARMLESS_BUILT_INS.contains(&program)
+        {
             return false;
         }
 
-        for word in &command.words {
-            let word = word.trim_matches(['"', '\'']);
-            let value = match word.strip_prefix('$') {
-                Some(name) => variable(name.trim_matches(['{', '}'])).unwrap_or_default(),
-                None => word.into(),
-            };
-            if is_one_of(value, PROGRAMS) {
-                return true;
-            }
+        let words: Option<Vec<_>> = command.words.iter().map(|word| expanded(word, &variable)).collect();
+        let Some(words) = words else { return false };
+        if words.iter().any(|word| is_one_of(word, PROGRAMS)) {
+            return true;
         }
     }
     false
+}
+
+/// `word` without quotes, and with the values of its variables. `None` if it has a glob or an unknown variable.
+fn expanded(word: &str, variable: impl Fn(&str) -> Option<OsString>) -> Option<OsString> {
+    if word.starts_with('\'') {
+        return Some(word.replace('\'', "").into());
+    }
+    if !word.contains('"') && word.contains(['*', '?', '[', '~']) {
+        return None;
+    }
+
+    let mut parts = word.split('$');
+    let mut text = OsString::from(parts.next()?.replace('"', ""));
+    for part in parts {
+        let part = part.trim_start_matches('{');
+        let (name, rest) =
+            part.split_at(part.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(part.len()));
+        text.push(variable(name)?);
+        text.push(rest.trim_start_matches('}').replace('"', ""));
+    }
+    Some(text)
 }
 
 fn is_one_of(path: impl AsRef<Path>, names: [&str; 3]) -> bool {
@@ -58,6 +76,12 @@ mod tests {
     #[test]
     fn a_change_of_user_is_found_among_the_plain_commands_of_a_line() {
         let is_found = |line| is_in_line(line, |name| (name == "SUDO").then(|| "/usr/bin/sudo".into()));
+        for line in ["$SUDO/../su app", "\"$SUDO\"/../su app", ">log; su app", "su -c 'a $OTHER *'"] {
+            assert!(is_found(line), "{line}");
+        }
+        for line in ["ls *; su", "[ -x a ] && su", "su -c \"a $OTHER\"", "su $(a)", "(a); su"] {
+            assert!(!is_found(line), "{line}");
+        }
         for line in ["su app -c job", "set -e; a | exec 'sudo' job >log", "A=1 nice runuser app", "\"${SUDO}\" job"] {
             assert!(is_found(line), "{line}");
         }

@@ -4,7 +4,7 @@ use std::cmp::{Reverse, max_by_key};
 
 use super::{Job, MissedSpan};
 use crate::job::Unknown;
-use crate::job::failures::FailedHosts;
+use crate::job::failures::{FailedHosts, FailureScope, Success, SuccessKind};
 use crate::job::jobs::manual::ManualRuns;
 
 impl Job {
@@ -84,8 +84,16 @@ impl Job {
 
     /// The job's failure, unless it has succeeded since, at `success_ms`. A merge knows nothing else of that success.
     fn failure_since(&self, success_ms: Option<u64>) -> Option<String> {
-        // A refusal outlasts the job's successes, so a success that this store has seen has not ended it.
-        if self.failed_ms().max(self.success_ms) >= success_ms { self.failure.clone() } else { None }
+        let failure = self.failure.as_ref()?;
+        if self.failed_ms() >= success_ms {
+            return Some(failure.clone());
+        }
+        // A success that only the other store has seen may have been any, even the cure of a refusal.
+        if self.success_ms < success_ms {
+            return None;
+        }
+        let success = Success::without_entry(SuccessKind::Run, false);
+        if success.ends_stored(failure, FailureScope::Job { is_own: true }) { None } else { Some(failure.clone()) }
     }
 
     /// The failed hosts that remain after a merge with `other`.

@@ -246,6 +246,39 @@ fn failures_survive_if_0_8_replaces_the_files_after_each_run() {
     }
 }
 
+#[test]
+fn a_file_of_0_8_keeps_a_readers_failure_and_ends_a_typo() {
+    for (is_shared, author, left) in [
+        (true, r#"{"program":"report","args":1,"schedule":null}"#, &[2][..]),
+        (false, r#"{"program":null,"args":1,"schedule":7}"#, &[]),
+    ] {
+        let host = Host::new("db.prom");
+        let gauge = format!(r#"rlock_run_last_failure_timestamp_seconds{{key="db",shared="{is_shared}"}} 7200.0"#);
+        fs::write(&host.path, format!("{gauge}\n# The run without a name: {author}\n")).unwrap();
+        host.write(&exit(3, &named("dump", job("dump")), 0), None);
+        assert_eq!(host.failed_hours(), left, "{author}");
+    }
+}
+
+#[test]
+fn the_failure_of_a_job_that_no_longer_runs_ends_after_a_week_and_two_periods() {
+    let host = Host::new("");
+    let successor = Owner { expect_ms: Some(24 * HOUR_MS), args: Some(1), ..job("backup") };
+    host.write(&exit(1, &daily("backup"), 2), None);
+    for (hour, left) in [(221, &[1][..]), (222, &[])] {
+        host.write(&exit(hour, &successor, 0), None);
+        assert_eq!(host.failed_hours(), left, "{hour}");
+    }
+}
+
+#[test]
+fn a_job_that_gets_a_name_leaves_no_gauge_that_grows_old() {
+    let host = Host::new("");
+    host.write(&exit(1, &daily("backup"), 0), None);
+    host.write(&exit(2, &named("dump", job("backup")), 0), None);
+    assert_eq!(host.text().matches("rlock_run_renewals").count(), 1);
+}
+
 proptest! {
     #[test]
     fn another_key_is_found_whatever_its_name(name in r#"[a"\\ ü=,]{1,12}"#, job: Option<String>, junk: String) {

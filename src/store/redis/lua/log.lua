@@ -63,7 +63,7 @@ do
     return (string.gsub(json, '^{"result":"[%a_]*",', '{'))
   end
 
-  -- Adds a run to the counters and histograms, and returns the entry to log.
+  -- Adds a run to the counters and histograms, and returns the entry to log. Mirrors Totals::count_run.
   local function count_run(all, entry, json, now)
     if not is_skip(entry) then
       local busy = (all.runs.busy or 0) - (all.timeouts or 0)

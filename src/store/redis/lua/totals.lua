@@ -1,6 +1,6 @@
 
 -- TOTALS, which is JSON. The script keeps its counters. All other members are the client's: the script only puts entries
--- into the member `queue`, and a client folds them in. queue.rs describes that member, and the filing of an entry.
+-- into the member `queue`, and a client folds them in. The client also says how: see `Filing` in queue.rs.
 
 local totals = {}
 do
@@ -8,14 +8,15 @@ do
     'runs', 'held', 'waited', 'already_done', 'timeouts', 'unproven_reclaims', 'last_run_ms', 'blocked_ms', 'recent',
     'finished', 'lost', 'kept_ms',
   }
+  -- How long the totals last at least, if their fold has asked for `extra_ms`.
   local LONG_AGE = 34560000000
   local FOLD_EVERY = 16
   local MOST_QUEUED = 256
-  -- The priorities of an entry, above 0.
-  local IF_WATCHED, AT_ONCE, NEVER_DROPPED = 1, 2, 3
+  -- The priorities above 0, as `FoldUrgency` describes them.
+  local IF_WATCHED, AT_ONCE, VITAL = 1, 2, 3
   -- Ends the text. Any other writer drops it, and so shows that it has overtaken the queue.
   local SIGNATURE = '\n'
-  -- The text that this request has stored, and what the client should do with it.
+  -- The text that this request has stored, and what the client should do: 'fold' it, or 'look' whether that matters.
   local stored, demand
 
   totals.LONGEST_AGE = math.max(tonumber(request.retention.totals_age), LONG_AGE)
@@ -25,6 +26,18 @@ do
     return PINS and pins.are_needed()
   end
 
+  local function is_queue(queue)
+    if type(queue) ~= 'table' or type(queue.version) ~= 'number' or type(queue.count) ~= 'number' then
+      return false
+    end
+    for _, item in ipairs(type(queue.items) == 'table' and queue.items or { queue.items }) do
+      if type(item) ~= 'table' or type(item.priority) ~= 'number' or type(item.number) ~= 'number' then
+        return false
+      end
+    end
+    return true
+  end
+
   function totals.read(now)
     local text = redis.call('GET', TOTALS)
     local is_json, all = pcall(cjson.decode, text or '{}')
@@ -32,7 +45,7 @@ do
       return { runs = {}, finished = '', lost = '', queue = { version = now, count = 0 } }
     end
 
-    all.queue = type(all.queue) == 'table' and all.queue or { version = now, count = 0 }
+    all.queue = is_queue(all.queue) and all.queue or { version = now, count = 0 }
     if string.sub(text, -1) ~= SIGNATURE then
       for _, item in ipairs(all.queue.items or {}) do
         item.is_late = true
@@ -71,22 +84,45 @@ do
     end
   end
 
-  -- Sets the members that the previews of the last item name, and keeps their values for the fold. A preview may not
-  -- cover that of an item with a higher priority.
+  -- Follows `path` as far as it leads through objects. Returns the last of those, and the place of its member in `path`.
+  local function follow(all, path)
+    local parent, at = all, 1
+    while at < #path and type(parent[path[at]]) == 'table' do
+      parent = parent[path[at]]
+      at = at + 1
+    end
+    return parent, at
+  end
+
+  local function is_set(all, path)
+    local parent, at = follow(all, path)
+    return at == #path and parent[path[at]]
+  end
+
+  -- Sets the member at `path`, and keeps what it replaces for the fold.
+  local function show(all, path, value)
+    local parent, at = follow(all, path)
+    local place = cjson.encode({ unpack(path, 1, at) })
+    all.queue.hidden = all.queue.hidden or {}
+    all.queue.hidden[place] = all.queue.hidden[place] or { value = parent[path[at]] }
+    for inner = #path, at + 1, -1 do
+      value = { [path[inner]] = value }
+    end
+    parent[path[at]] = value
+  end
+
+  -- Shows the previews of the last item, unless they could cover those of a vital one.
   local function show_last(all, items)
     local item = items[#items]
     for at = 1, #items - 1 do
-      if items[at].priority == NEVER_DROPPED and item.priority < NEVER_DROPPED then
+      if items[at].priority == VITAL and item.priority < VITAL then
         return
       end
     end
+    local values = { entry = item.entry, time = item.at_ms, span = { item.from_ms, item.at_ms }, yes = true }
     for _, preview in ipairs(item.previews or {}) do
-      local name = preview.member
-      if not (preview.unless and all[preview.unless]) then
-        local values = { entry = item.entry, time = item.at_ms, span = { item.from_ms, item.at_ms }, yes = true }
-        all.queue.hidden = all.queue.hidden or {}
-        all.queue.hidden[name] = all.queue.hidden[name] or { value = all[name] }
-        all[name] = values[preview.value]
+      if not (preview.unless and is_set(all, preview.unless)) then
+        show(all, preview.path, values[preview.value])
       end
     end
   end
@@ -97,7 +133,7 @@ do
     for at, item in ipairs(items) do
       least = item.priority < items[least].priority and at or least
     end
-    if items[least].priority < NEVER_DROPPED then
+    if items[least].priority < VITAL then
       table.remove(items, least)
     end
   end
@@ -111,8 +147,8 @@ do
   function totals.enqueue(all, item)
     all.queue.count = all.queue.count + 1
     item.number = all.queue.count
-    -- Only the fold can tell what such a run's own report is worth.
-    if item.was_lost and item.priority < NEVER_DROPPED then
+    -- A run that was counted as lost may have been overtaken by another. Only the fold can tell.
+    if item.was_lost and item.priority < VITAL then
       item.priority = AT_ONCE
       item.previews = nil
     end

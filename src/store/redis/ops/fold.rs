@@ -1,18 +1,20 @@
 //! Stores the folds that the script has asked for. Best effort: readers fold what is left, and so does the key's next
 //! run.
 //!
-//! A fold that a release has asked for waits until the store is closed, so that it delays no hand-over of another key.
+//! The fold of a run that has ended waits until the store is closed, so that it delays no hand-over of another key.
 
 use std::mem;
 
 use redis::Value;
 
-use crate::claim::Op;
+use crate::claim::{AcquireResult, Op, OpResult};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::extended_wait;
+use crate::store::StoreResult;
 use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::claims::is_leased;
 use crate::store::redis::queue::QueuedTotals;
 use crate::store::redis::script::{self, Call, FoldRequest};
 use crate::trace;
@@ -45,9 +47,14 @@ impl Redis {
         !self.folds.is_empty()
     }
 
-    /// Folds at once if `op` has left a claim in place. It has then found a loss, and this run may be lost too.
-    pub(in crate::store::redis) fn fold_after(&mut self, op: &Op, deadline: BootInstant) {
-        if matches!(op, Op::Acquire(_) | Op::Renew(_)) {
+    /// Folds at once if a claim holds or waits after `op`. That has then found a loss, and this run may be lost too.
+    pub(in crate::store::redis) fn fold_after(
+        &mut self,
+        op: &Op,
+        result: &StoreResult<OpResult>,
+        deadline: BootInstant,
+    ) {
+        if is_leased(op, result) || matches!(result, Ok(OpResult::Acquire(AcquireResult::Waiting { .. }))) {
             // Leave half of the time for the caller to act on the operation's result.
             self.fold(BootInstant::now() + deadline.left() / 2);
         }

@@ -63,7 +63,7 @@ impl Redis {
         self.record_result(key, op, &call, &result);
         // The votes of a try must be close together in time, so a fold waits for the write-back.
         if !matches!(op, Op::Acquire(_)) {
-            self.fold_after(op, deadline);
+            self.fold_after(op, &result, deadline);
         }
         Outcome { recovery: sits_out.then_some(Recovery::SitOut), ..Outcome::new(result, self.connection()) }
     }

@@ -21,7 +21,7 @@ use self::fleet::{Fleet, RETENTION, Writer};
 use crate::claim::{ClaimId, Limit};
 use crate::clock::ms;
 use crate::exit::ExitKind;
-use crate::job::{Configured, Health, History, LogEntry, Totals};
+use crate::job::{Configured, FAILURE_KEPT_FOR, Health, History, LogEntry, Totals};
 
 /// How many random seeds are tested unless `RLOCK_SEEDS` is set.
 const SEEDS: u64 = 100;
@@ -120,7 +120,9 @@ fn beside_0_8_a_kill_before_the_fold_changes_no_verdict() {
         let mut fleet = Fleet::new(&server);
         let mut random = Random::of(&[seed, 3]);
         for number in 1..=50 {
-            let event = end(number, random.pick(&["dump", "prune", "sync"]), random.one_in(3).into());
+            let run = end(number, random.pick(&["dump", "prune", "sync"]), random.one_in(3).into());
+            let retirement = LogEntry::retirement(ClaimId::from_bits(number.into()), String::new());
+            let event = if random.one_in(12) { (run.0, Event::Note(retirement)) } else { run };
             fleet.play(random.pick(&[Writer::Old, Writer::New, Writer::Stalled]), &event);
             if random.one_in(5) {
                 fleet.resume(&mut random);
@@ -143,7 +145,8 @@ fn a_failure_that_is_not_folded_shows_in_both_releases() {
     assert_eq!([failures(&fleet.read()), failures(&fleet.read_as_0_8())], [claims(&[1]), claims(&[1])]);
 
     fleet.play(Writer::Old, &end(3, "prune", 0));
-    assert_eq!(failures(&fleet.read()), claims(&[1]));
+    assert_eq!([failures(&fleet.read()), failures(&fleet.read_as_0_8())], [claims(&[1]), claims(&[1])]);
+    assert!(fleet.ttl_ms() > Some(ms(FAILURE_KEPT_FOR) - SLACK_MS));
     fleet.play(Writer::New, &end(4, "prune", 0));
     assert_eq!([failures(&fleet.read()), failures(&fleet.read_as_0_8())], [claims(&[1]), claims(&[1])]);
 }
@@ -160,6 +163,32 @@ fn a_late_entry_changes_no_later_result() {
         fleet.resume(&mut Random::of(&[1]));
         fleet.play(Writer::New, &end(3, "prune", 0));
         assert_eq!([failures(&fleet.read()), failures(&fleet.read_as_0_8())], [claims(open), claims(open)]);
+    }
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn the_last_release_sees_the_success_of_a_named_job_before_its_fold() {
+    let server = Server::start();
+    let mut fleet = Fleet::new(&server);
+    for number in 1..=20 {
+        let event = end(number, "dump", 0);
+        fleet.play(Writer::New, &event);
+        let (log, configured) = (fleet.read_as_0_8(), Configured::default());
+        assert_eq!(Health::new(&log, Vec::new(), false, &configured).success_of(Some("dump")), Some(event.0));
+    }
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_damaged_queue_is_replaced() {
+    let server = Server::start();
+    for queue in ["3", "{}", r#"{"version":1,"count":1,"items":3}"#, r#"{"version":1,"count":1,"items":[3]}"#] {
+        let mut fleet = Fleet::new(&server);
+        let totals = format!(r#"{{"runs":{{}},"finished":"","lost":"","queue":{queue}}}"#);
+        redis::cmd("SET").arg("job:rlock1:log-totals:{job}").arg(totals).exec(&mut server.connect()).unwrap();
+        assert!(fleet.play(Writer::New, &end(1, "dump", 1)));
+        assert_eq!((failures(&fleet.read()), fleet.queued()), (claims(&[1]), 0), "{queue}");
     }
 }
 

@@ -75,8 +75,8 @@ impl Locking for Router {
         let is_failing_over = mem::take(&mut self.is_failing_over) || is_acquire && is_answered && result.is_err();
         let recovery = recovery.or(is_failing_over.then_some(Recovery::Grace));
 
-        if let (Ok(_), Some(node)) = (&result, self.nodes.first_mut()) {
-            node.fold_after(request.op, deadline);
+        if let Some(node) = self.nodes.first_mut() {
+            node.fold_after(request.op, &result, deadline);
         }
         Outcome { detail, recovery, pace, ..Outcome::of(result, self) }
     }

@@ -185,7 +185,7 @@ impl Events {
             self.timetable = timetable(&mut self.random);
         }
         let granted_ms = self.random.percent(70).then_some(claim.since_ms);
-        let is_scheduled = metadata::due_ms(&claim.metadata).is_some() || self.random.one_in(9);
+        let is_scheduled = claim.owner().due_ms.is_some() || self.random.one_in(9);
         is_scheduled.then(|| self.timetable.due(claim.since_ms, granted_ms, self.now_ms))?
     }
 
