@@ -61,8 +61,18 @@ pub(crate) struct Watched {
     /// The key's own expectation, or its retirement.
     expected: Option<Expectation>,
     scheduled: Vec<Job>,
-    /// Each failure of a job without a schedule, and whether the job has succeeded since on another host.
-    failed: Vec<(JobSchedule, Option<ClaimId>, bool)>,
+    failed: Vec<WatchedFailure>,
+}
+
+/// A failure of a job without a schedule.
+#[derive(PartialEq, Eq)]
+struct WatchedFailure {
+    id: Option<ClaimId>,
+    /// The job's line and command, which decide what later runs belong to it.
+    line: JobSchedule,
+    command: (Option<String>, Option<u64>),
+    /// Whether the job has succeeded since, on another host.
+    has_succeeded: bool,
 }
 
 impl Watched {
@@ -90,8 +100,12 @@ impl Totals {
             if line.is_scheduled() {
                 watched.scheduled.push(job.clone());
             } else {
-                let failed = |run: LogEntry| (line.clone(), run.id, job.success_ms() > Some(run.at_ms));
-                watched.failed.extend(job.failures().map(failed));
+                watched.failed.extend(job.failures().map(|run| WatchedFailure {
+                    id: run.id,
+                    line: line.clone(),
+                    command: (job.program().map(Into::into), job.args()),
+                    has_succeeded: job.success_ms() > Some(run.at_ms),
+                }));
             }
         }
         watched

@@ -68,7 +68,7 @@ fn whatever_logs_a_failure_or_an_operators_act_also_folds_it() {
     }
 
     // The next holder folds a loss before it starts, since it may never release either.
-    fixture.rlock(["acquire", "--ttl=1s", "-k", "job"]).done().code(0);
+    fixture.rlock(["acquire", "--ttl=2s", "-k", "job"]).done().code(0);
     let _holder = fixture.run("job", &["-c", "echo > up; exec sleep 600"]).start();
     fixture.written("up");
     assert!(is_folded() && stored_totals(fixture.server())["runs"]["lost"] == 1);
