@@ -2,6 +2,7 @@
 
 use std::cmp::max_by_key;
 
+use crate::job::failures::{FailureScope, Success, SuccessKind};
 use crate::job::{Jobs, LogEntry, QueuedEntry, Totals};
 
 impl Totals {
@@ -45,8 +46,18 @@ impl Totals {
     /// Merges in the jobs of `newer`, without what a late `retire` has ended.
     fn restore_jobs(&mut self, newer: &Self) {
         let retired_ms = self.last_retirement_ms();
-        let mut jobs = self.jobs().clone().with_imported(&newer.jobs().clone().seen_after(retired_ms));
+        let mut jobs = self.jobs().clone();
+        jobs.retain_failures(|failure| !newer.has_succeeded_after(failure));
+        jobs = jobs.with_imported(&newer.jobs().clone().seen_after(retired_ms));
         jobs.retain_failures(|failure| Some(failure.at_ms) > retired_ms && !self.is_dismissed(failure));
         self.set_jobs(if self.expected.retired { Jobs::default() } else { jobs });
+    }
+
+    /// Whether `failure` is unknown to its job, and a later success of that job would have ended it.
+    fn has_succeeded_after(&self, failure: &LogEntry) -> bool {
+        let Some((_, job)) = self.jobs().iter().find(|(line, _)| line.matches(&failure.line())) else { return false };
+        let is_known = job.failures().any(|known| known.is_same_end(failure));
+        let success = Success::without_entry(SuccessKind::Run, false);
+        !is_known && job.success_ms() > Some(failure.at_ms) && success.ends(failure, FailureScope::Job { is_own: true })
     }
 }
