@@ -75,7 +75,7 @@ fn supervise(
     open: impl FnOnce(&Cancel, &[Requirement]) -> Result<Box<dyn Backend>, Error>,
 ) -> anyhow::Result<Exit> {
     let run = context.run;
-    let is_stdout_emptied = emptied_stdout::applies(run);
+    context.emptied_stdout = emptied_stdout::find(run);
     // Take over `--report fd:N` before rlock keeps a descriptor that could get that number.
     let file = run.report.as_ref().map(ReportFile::open).transpose();
     let mut reporter = Reporter::new(&context);
@@ -101,7 +101,7 @@ fn supervise(
     let summary = reporter.conclude(&context, &ending);
     reporter.trace_not_run(&context);
     late_log::write(&context, &summary, &reporter);
-    if is_stdout_emptied && summary.is_skip() {
+    if summary.is_skip() {
         emptied_stdout::warn(&context, &reporter);
     }
     reporter.finish(&context, &summary, file.unwrap_or_default());

@@ -140,10 +140,10 @@ pub struct CheckArgs {
     /// Apply --max-age to the shared runs, which otherwise count only on a key without other runs
     #[arg(long)]
     pub shared: bool,
-    /// Fail if a holder has had the key for longer than this
+    /// Fail if a holder has had the key for longer than this, or if no run is on record
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub max_held: Option<String>,
-    /// Fail if more than N are waiting
+    /// Fail if more than N are waiting, or if no run is on record
     #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub max_queue: Option<String>,
 }

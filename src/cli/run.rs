@@ -160,7 +160,7 @@ pub struct RunArgs {
     /// Replace this file with the run's Prometheus metrics at the end, unless rlock is killed; - is stdout
     ///
     /// If you name a directory, each key and each --name gets its own file there. If several jobs share this setting,
-    /// name a directory.
+    /// name a directory. The metrics in a file that you name have its path in the label `file`.
     #[arg(long, value_name = "FILE|DIR", value_hint = ValueHint::FilePath)]
     pub metrics: Option<OsString>,
     /// If the command fails, store the last 2 KiB of its stderr, for `history`

@@ -87,6 +87,11 @@ impl<'a> Success<'a> {
         // A step may be only part of its pipeline, so it does the work only of an earlier pipeline's step.
         let repeats_step = failure.is_step() && self.entry.is_none_or(|step| step.id != failure.id);
 
+        // `--skip -- dump > file` has emptied the file under a `dump` that was still writing it.
+        if self.entry.is_some_and(|run| run.is_spoiled_by(failure)) {
+            return false;
+        }
+
         match scope {
             FailureScope::Key => match self.kind {
                 // `bakup` was not found, and then `backup` or any other command succeeds.

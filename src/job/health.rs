@@ -13,6 +13,7 @@ mod periods;
 mod relatives;
 mod remedies;
 mod stuck;
+mod turned_away;
 
 use serde::Serialize;
 
@@ -27,6 +28,7 @@ pub(crate) use self::failures::Failure;
 pub(crate) use self::named::NamedJob;
 pub(crate) use self::periods::{OnceId, attempts_left};
 pub(crate) use self::remedies::Remedy;
+pub(super) use self::stuck::{LEAST_HELD_MS, usual_limit_ms};
 pub(crate) use self::stuck::{MOST_FREEZE_WAIT_MS, MOST_KEPT_OPEN_MS};
 use crate::claim::ClaimId;
 use crate::claim::freeze::Freeze;

@@ -13,6 +13,7 @@
 //! as one run.
 
 mod dismissal;
+mod emptied;
 mod join;
 mod kinds;
 mod loss;
@@ -56,6 +57,7 @@ const CAUSE: &str = "cause";
 const COMMAND_CODE: &str = "command_code";
 const DUE: &str = "due";
 const EARLIER: &str = "earlier";
+const EMPTIED: &str = "emptied";
 const ENDS: &str = "ends";
 const HOLDER: &str = "holder";
 const KILLED_LATE_MS: &str = "killed_late_ms";
@@ -67,12 +69,13 @@ pub(super) const RECORDED: &str = "recorded";
 const RELEASED_BY: &str = "released_by";
 const SIGNAL: &str = "signal";
 pub(super) const STDERR: &str = "stderr";
-const KNOWN_FIELDS: [&str; 16] = [
+const KNOWN_FIELDS: [&str; 17] = [
     ATTEMPTS_LEFT,
     CAUSE,
     COMMAND_CODE,
     DUE,
     EARLIER,
+    EMPTIED,
     ENDS,
     HOLDER,
     KILLED_LATE_MS,

@@ -5,6 +5,7 @@
 
 mod excerpt;
 mod freezes;
+mod holds;
 mod merge;
 mod queue;
 
@@ -15,7 +16,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::excerpt::Excerpt;
-pub(super) use self::freezes::Freezes;
+pub(super) use self::freezes::{FreezeReasons, Freezes};
+use self::holds::Holds;
 pub(crate) use self::queue::{FoldUrgency, QueuedEntry};
 use super::failures::{FailedPrograms, FailureScope, Success, SuccessKind};
 use super::log::{Earlier, FAILURE_KEPT_FOR, STDERR, Skips};
@@ -127,6 +129,8 @@ pub struct Totals {
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) freezes: Freezes,
     #[serde(skip_serializing_if = "is_default")]
+    pub(super) freeze_reasons: FreezeReasons,
+    #[serde(skip_serializing_if = "is_default")]
     pub(super) programs: FailedPrograms,
     /// The results of the last runs, oldest first and without skips.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -134,6 +138,8 @@ pub struct Totals {
     /// The start and end times of the last `hold` that was released.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) last_hold_ms: Option<[u64; 2]>,
+    #[serde(skip_serializing_if = "is_default")]
+    holds: Holds,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) jobs: Jobs,
     /// The value of `last_success_ms` when `jobs` was last updated. Only `stored.rs` reads it.
@@ -170,6 +176,7 @@ impl Totals {
             self.retired_ms = Some(entry.at_ms);
             self.set_failures(&[]);
             self.programs = FailedPrograms::default();
+            self.holds = Holds::default();
             self.set_jobs(Jobs::default());
         } else if entry.is_dismissal() {
             self.dismiss(entry);
@@ -180,6 +187,7 @@ impl Totals {
         }
         if entry.moves_freeze() {
             self.freezes.add(entry);
+            self.freeze_reasons.add(entry);
         }
     }
 
@@ -214,6 +222,7 @@ impl Totals {
     /// Adds the missed runs that users have dismissed in `other`, and its freezes.
     pub(crate) fn merge_excuses(&mut self, other: &Self) {
         self.freezes.merge(&other.freezes);
+        self.freeze_reasons.merge(&other.freeze_reasons);
         self.excuse(&other.excused);
     }
 
@@ -337,7 +346,7 @@ impl Totals {
         }
 
         if result == RunResult::Released && metadata::is_hold(&entry.metadata) {
-            self.last_hold_ms = Some([entry.at_ms.saturating_sub(entry.held_ms.unwrap_or(0)), entry.at_ms]);
+            self.add_hold(entry);
         }
         if result == RunResult::Succeeded && is_reader {
             self.reader_success_ms = Some(entry.at_ms);

@@ -65,6 +65,7 @@ fn how(run: &LogEntry) -> String {
         _ if run.is_step() && run.outcome == Some(word(ExitKind::Lost)) => "lost the lock".into(),
         (Some(RunResult::ForceReleased), ..) => "force-released".into(),
         (_, Some(Cause::TimedOut), ..) => "timed out waiting".into(),
+        (_, Some(Cause::EmptiedStdout), ..) => "a skip emptied its output file".into(),
         _ if run.outcome == Some(word(ExitKind::MaxRuntime)) => "exceeded --max-runtime".into(),
         // "Cannot run" and "not found" share one outcome word, so compare the exit code too.
         _ if run.code == Some(ExitKind::CannotRun.number()) && run.outcome == Some(word(ExitKind::CannotRun)) => {

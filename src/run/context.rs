@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use nix::unistd::Pid;
 
+use super::emptied_stdout::EmptiedStdout;
 use super::enclosing::{Enclosing, OuterClaim};
 use super::kept_stderr::KeptStderr;
 use super::members::{Members, StoreLevel};
@@ -60,6 +61,7 @@ pub(super) struct RunContext<'a> {
     pub(super) kept_stderr: Option<KeptStderr>,
     /// The captured end of stderr, once the command has failed.
     pub(super) stderr: Option<String>,
+    pub(super) emptied_stdout: Option<EmptiedStdout>,
     /// Whether the log may name a background process that keeps this run open.
     pub(super) has_logged_worker: bool,
     /// With `--no-reenter`, the run's entry in the register.
@@ -86,6 +88,7 @@ impl<'a> RunContext<'a> {
             precheck: run.once.as_ref().is_none_or(|once| once.work.again).then_some(PrecheckResult::Acquire),
             kept_stderr: None,
             stderr: None,
+            emptied_stdout: None,
             has_logged_worker: false,
             as_rival: None,
         }

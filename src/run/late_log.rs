@@ -10,7 +10,7 @@ use super::context::RunContext;
 use super::enclosing::OuterClaim;
 use super::members::StoreLevel;
 use super::reporter::Reporter;
-use super::setup;
+use super::{emptied_stdout, setup};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::exit::ExitKind;
@@ -37,6 +37,9 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry, reporter: &Rep
     let mut notes: Vec<_> = unlogged(context, &summary).into_iter().map(|(key, id)| (key, own(id))).collect();
     notes.extend(context.run.keys.iter().filter_map(|key| step(context, key, &summary)));
     notes.extend(ends_of_waits(context));
+    if let Some(failure) = emptied_stdout::failure(context, &summary) {
+        notes.extend(context.run.keys.iter().filter_map(|key| Some((key, further_failure(context, key, &failure)?))));
+    }
     if notes.is_empty() {
         return;
     }
@@ -83,6 +86,17 @@ fn step<'a>(context: &RunContext<'_>, key: &'a Key, summary: &LogEntry) -> Optio
         note(&context.enclosing.enter(key, &context.settings.store.url.name())?)
     };
     Some((key, note?))
+}
+
+/// The entry on `key` for a `failure` that follows the run's own entry.
+fn further_failure(context: &RunContext<'_>, key: &Key, failure: &LogEntry) -> Option<LogEntry> {
+    if context.enclosing.holds(key) {
+        // A nested run is logged as part of the outer run, unless it is a step.
+        let outer = context.enclosing.enter(key, &context.settings.store.url.name())?;
+        return context.enclosing.step_entry(&outer, failure);
+    }
+    // The log would take a second entry of the run's claim for a duplicate.
+    Some(LogEntry { id: Some(setup::new_claim_id().ok()?), limit: Some(context.run.limit), ..failure.clone() })
 }
 
 /// Returns the entries that say that the run no longer waits for background work. Only an adopted claim needs one,

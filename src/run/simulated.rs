@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::admission::{Admission, AdmissionAction, AdmissionPhase};
 use super::context::RunContext;
+use super::emptied_stdout::EmptiedStdout;
 use super::ending::Ending;
 use super::event_loop::admission::config;
 use super::members::{Member, Members, StoreLevel};
@@ -48,6 +49,8 @@ pub(crate) struct SimulatedRun {
     precheck: Option<PrecheckResult>,
     has_met_freeze: bool,
     stderr: Option<String>,
+    /// The older file that the shell has emptied for the command's stdout.
+    pub(crate) emptied_file: Option<String>,
     reporter: Option<Reporter>,
     admission: Option<Admission>,
 }
@@ -69,6 +72,7 @@ impl SimulatedRun {
             precheck,
             has_met_freeze: false,
             stderr,
+            emptied_file: None,
             reporter,
             admission,
         }
@@ -85,6 +89,7 @@ impl SimulatedRun {
             precheck: self.precheck,
             has_met_freeze: self.has_met_freeze,
             stderr: self.stderr.clone(),
+            emptied_stdout: self.emptied_file.clone().map(EmptiedStdout::Output),
             ..RunContext::new(&self.settings, &self.run)
         };
         let result = work(&mut context, self.reporter.as_mut().unwrap(), &mut self.admission);

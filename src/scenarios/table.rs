@@ -21,7 +21,7 @@
 //! |---|---|
 //! | TIME, in UTC | `02:30` is the next such time. Also `03-15 02:30`, `2028-03-15 02:30:10` and `+90m`. Without one, the call follows the previous call, whose command takes a second. A time alone lets time pass. |
 //! | ARGUMENTS | Those of `run`, `hold`, `acquire`, `freeze`, `unfreeze`, `retire`, `status`, `check`, `metrics`, `history` or `inspect`, with `'` for quotes. `cat FILE` prints a file. `follow TEXT` pastes the command that the last call has advised with this text. |
-//! | BEHAVIOUR | `exit N`, `stopped`, `killed`, `not found`, `stderr TEXT`; `takes DUR` and `hangs`, which let later calls overlap; `background`; `step` of the `acquire` that holds the key; `delayed DUR` since rlock's start. |
+//! | BEHAVIOUR | `exit N`, `stopped`, `killed`, `not found`, `stderr TEXT`; `takes DUR` and `hangs`, which let later calls overlap; `background`; `step` of the `acquire` that holds the key; `delayed DUR` since rlock's start; `empties FILE`, as `>` does to an older file. |
 //! | OUTCOME of a run | `ran`, which is the default, `skipped`, `waits` or `exit N`. Without a TEXT, rlock must print nothing. |
 //! | OUTCOME of `status` | Its rows, worst first, as in `failing: TEXT \| ok`, or `nothing`. With several keys, each row begins with its key. `check` and `metrics` must report the same problems. |
 //! | OUTCOME otherwise | `exit N`, by default `exit 0`, or `waits`. |
@@ -83,6 +83,7 @@ files! {
     deadlines: "deadlines.txt",
     manual_runs: "manual_runs.txt",
     hangs: "hangs.txt",
+    emptied_files: "emptied_files.txt",
     shared_keys: "shared_keys.txt",
     failing_hosts: "failing_hosts.txt",
     edits: "edits.txt",

@@ -11,7 +11,7 @@ use super::read_ahead::ReadAhead;
 use super::{jobs, store_fault};
 use crate::clock::ms;
 use crate::exit::{Error, Exit, ExitKind};
-use crate::job::{Failure, Health, History, JobSchedule, JobState, MOST_AHEAD_MS, Retention, word};
+use crate::job::{Configured, Failure, Health, History, JobSchedule, JobState, MOST_AHEAD_MS, Retention, word};
 use crate::key::Key;
 use crate::registry;
 use crate::report::job::rows::{RowView, lock_of, with_name};
@@ -249,12 +249,33 @@ impl CheckView {
     }
 
     fn read(&mut self, reader: &mut Reader<'_, '_>, key: &Key, rules: &Rules<'_>) -> anyhow::Result<()> {
-        let log = rules.most.age.map(|_| reader.log(key)).transpose()?;
+        let mut log = rules.most.age.map(|_| reader.log(key)).transpose()?;
         let state = reader.status(key)?;
+        if self.may_be_missing(&state, rules) {
+            log = Some(reader.log(key)?);
+        }
         self.judge(key, &state, log.as_ref(), rules)
     }
 
-    /// Compares a key with the thresholds. Only `--max-age` needs its `log`.
+    /// Whether only the log can show that the key and the name are not misspelled.
+    fn may_be_missing(&self, state: &KeyStatus, rules: &Rules<'_>) -> bool {
+        // `--max-age` finds no success on such a key anyway.
+        let has_log = rules.settings.store.options.log.entries > 0;
+        has_log && rules.most.age.is_none() && (state.is_unknown() || self.name.is_some())
+    }
+
+    /// Reports the key or the named job as `missing`, if a check without thresholds would.
+    fn judge_presence(&mut self, job: &JobView) {
+        let state = match &self.name {
+            Some(name) => job_named(job, name).map_or(JobState::Missing, |row| row.state),
+            None => job.state,
+        };
+        if state == JobState::Missing {
+            self.add(ExitKind::No, &Self::of_job(job, self.name.as_deref()).why);
+        }
+    }
+
+    /// Compares a key with the thresholds. It needs the `log` for `--max-age`, and if the key may be missing.
     fn judge(&mut self, key: &Key, state: &KeyStatus, log: Option<&History>, rules: &Rules<'_>) -> anyhow::Result<()> {
         let Rules { most, settings, .. } = *rules;
         let view = KeyView::of(key.as_str(), &rules.store, state);
@@ -266,6 +287,11 @@ impl CheckView {
                 self.judge_age(name.as_deref(), success_ms, log, most, settings.store.options.log);
             }
             self.add_context(&health, log, most.is_shared);
+        }
+        if let Some(log) = log.filter(|_| self.may_be_missing(state, rules)) {
+            // A mistake in this host's config file would hide the state `missing`.
+            let configured = Configured { refusal: None, ttl_refusal: None, ..settings.audit.configured(key) };
+            self.judge_presence(&JobView::new(key.as_str(), log, Some(&view), &configured));
         }
         // Allow `--max-queue` on Consul, which has no queue but counts its waiters.
         if most.queue.is_some() && !(state.is_unordered && view.waiters.is_some()) {

@@ -46,6 +46,8 @@ struct EntryView<'a> {
     signal: Option<i32>,
     /// With --keep-stderr, the end of what a failed command wrote there.
     stderr: Option<&'a str>,
+    /// With the cause `emptied_stdout`, the file that the shell has emptied for a run that was skipped.
+    emptied: Option<&'a str>,
     /// The id of the claim that the entry is about.
     claim: Option<ClaimId>,
     /// The claim's fencing token, if it held the key exclusively.
@@ -137,6 +139,7 @@ fn view<'a>(key: &'a str, entry: &'a LogEntry) -> EntryView<'a> {
         command_code: entry.command_code(),
         signal: entry.signal(),
         stderr: entry.stderr(),
+        emptied: entry.emptied_file(),
         claim: entry.id,
         token: token(entry),
         limit: entry.limit.map(Into::into),

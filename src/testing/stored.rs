@@ -29,8 +29,10 @@ const PARTS: [(&str, &str); 10] = [
             "reader_success_ms":8,"reader_failure":"a","writer_failure":"b","finished":"c","lost":"d",
             "failed":[$LOG_ENTRY],
             "expected":{"at_ms":1,"every_ms":2,"due_ms":3},"retired_ms":9,"dismissed":{$ID:10},
-            "excused":{"a@day":11},"freezes":[[15,16]],"programs":{"p":{"at_ms":17,"failure":"f"}},
-            "recent":["busy"],"last_hold_ms":[12,13],"jobs":{"a":$JOB},"jobs_success_ms":1}"#,
+            "excused":{"a@day":11},"freezes":[[15,16]],"freeze_reasons":[{"at_ms":15,"until_ms":16,"text":"t"}],
+            "programs":{"p":{"at_ms":17,"failure":"f"}},
+            "recent":["busy"],"last_hold_ms":[12,13],"holds":{"shared":{"at_ms":13,"longest_ms":1}},
+            "jobs":{"a":$JOB},"jobs_success_ms":1}"#,
     ),
     (
         "$JOB",
@@ -98,8 +100,8 @@ fn events_results_and_causes_keep_their_stored_words() {
     assert_eq!(notes.map(word).join(" "), "dismissed frozen outlived retired step");
     let results = [R::Succeeded, R::Failed, R::Busy, R::Lost, R::ForceReleased, R::Released];
     assert_eq!(results.map(word).join(" "), "succeeded failed busy lost force_released released");
-    let causes = [C::TimedOut, C::NoAttemptsLeft, C::Superseded, C::Frozen, C::Stopped];
-    assert_eq!(causes.map(word).join(" "), "timed_out no_attempts_left superseded frozen stopped");
+    let causes = [C::TimedOut, C::NoAttemptsLeft, C::Superseded, C::Frozen, C::Stopped, C::EmptiedStdout];
+    assert_eq!(causes.map(word).join(" "), "timed_out no_attempts_left superseded frozen stopped emptied_stdout");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! When each job of a key is overdue.
 
+use super::turned_away::BlockingFreeze;
 use super::{Health, host_of};
 use crate::claim::metadata;
 use crate::clock::ms;
@@ -23,6 +24,8 @@ pub(crate) struct Deadline {
     pub(super) allowance_ms: u64,
     /// Whether a freeze has postponed the deadline without excusing the run.
     pub(super) is_postponed: bool,
+    /// If the job is overdue, the freeze that has turned its run away.
+    pub(crate) freeze: Option<BlockingFreeze>,
 }
 
 impl Deadline {
@@ -49,8 +52,10 @@ impl Health<'_> {
     pub(crate) fn deadlines(&self) -> &[Deadline] {
         self.known.deadlines.get_or_init(|| {
             let usual = self.deadlines_if(&|job| self.log.totals.excused_ms(job));
-            let mut all: Vec<_> =
-                usual.into_iter().map(|deadline| self.or_missed(self.after_freezes(deadline))).collect();
+            let mut all: Vec<_> = usual
+                .into_iter()
+                .map(|deadline| self.with_blocking_freeze(self.or_missed(self.after_freezes(deadline))))
+                .collect();
             all.sort_by_cached_key(|deadline| deadline.overdue_at_ms);
             all
         })

@@ -32,7 +32,8 @@ impl Health<'_> {
 
     /// The last run with the job's own name and schedule, or else its failure, which outlasts the log.
     pub(super) fn latest_run(&self, line: &JobSchedule) -> Option<LogEntry> {
-        let logged = self.log.entries.iter().rfind(|run| run.result.is_some() && run.line().matches(line));
+        let logged =
+            self.log.entries.iter().rfind(|run| run.result.is_some() && !run.is_emptying() && run.line().matches(line));
         logged.cloned().or_else(|| self.job(line)?.failure())
     }
 
@@ -56,8 +57,8 @@ impl Health<'_> {
 
     /// The job's present period, or else the ID of its failed run. `None` if that is done, or the job has no ID.
     pub(crate) fn open_id(&self, line: &JobSchedule) -> Option<OnceId> {
-        // A run that lacked a name found its ID done, and left it so.
-        let failure = self.failure_of(line).filter(|run| run.cause() != Some(Cause::UnnamedJob));
+        // A run that lacked a name, or that has only emptied a file, has left its ID as it was.
+        let failure = self.failure_of(line).filter(|run| run.cause() != Some(Cause::UnnamedJob) && !run.is_emptying());
         let failed = failure.as_ref().and_then(LogEntry::owner);
         let done_id = self.done_despite_failure(line).map(|done| done.id);
         let failed_ms = failure.map_or(0, |run| run.at_ms);

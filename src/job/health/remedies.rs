@@ -20,6 +20,8 @@ pub(crate) enum Remedy {
     RunWithoutAttempts,
     /// The same, for a job that would start nothing, because its cron expression is new.
     RunAgain,
+    /// Put `>` inside the command, and write the file again. With `true`, the job has an ID, which may be done.
+    MoveRedirection(bool),
     MarkDone(OnceId),
     /// Run `rlock retire` with these options on these keys.
     Retire(RetireTarget, KeySet),
@@ -46,6 +48,7 @@ impl Health<'_> {
     pub(crate) fn remedies(&self, problem: &Problem<'_>) -> Vec<Remedy> {
         match problem {
             Problem::Misconfigured(_) | Problem::DatedAhead(_) => Vec::new(),
+            Problem::Failing(failure) if failure.run.is_emptying() => self.for_emptied_file(failure),
             Problem::Failing(failure) if failure.is_of_host => vec![self.dismissal_on_host(failure)],
             Problem::Failing(failure) => self.for_failure(&failure.line),
             Problem::Stuck(grant, _) | Problem::KeptOpen(grant, _) => {
@@ -55,6 +58,13 @@ impl Health<'_> {
             Problem::Overdue(deadline) => self.for_overdue(deadline),
             Problem::Missing => vec![Remedy::RunOwnLine, Remedy::EditConfig],
         }
+    }
+
+    fn for_emptied_file(&self, failure: &Failure) -> Vec<Remedy> {
+        let has_id = failure.run.owner().is_some_and(|run| run.once.is_some());
+        let dismissal =
+            if failure.is_of_host { self.dismissal_on_host(failure) } else { self.dismissal(&failure.line) };
+        vec![Remedy::MoveRedirection(has_id), dismissal]
     }
 
     fn for_failure(&self, line: &JobSchedule) -> Vec<Remedy> {

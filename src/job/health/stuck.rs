@@ -14,8 +14,13 @@ pub(crate) const MOST_KEPT_OPEN_MS: u64 = 3_600_000;
 pub(crate) const MOST_FREEZE_WAIT_MS: u64 = 3_600_000;
 
 /// Without `--warn-held`, a run may hold for this long, and for [`TIMES_LONGEST`] times its job's longest success.
-const LEAST_HELD_MS: u64 = 3_600_000;
+pub(in crate::job) const LEAST_HELD_MS: u64 = 3_600_000;
 const TIMES_LONGEST: u64 = 10;
+
+/// How long a run may hold if its job has so far needed at most `longest_ms`.
+pub(in crate::job) fn usual_limit_ms(longest_ms: u64) -> u64 {
+    longest_ms.saturating_mul(TIMES_LONGEST).max(LEAST_HELD_MS)
+}
 
 impl Health<'_> {
     /// For each job's name, the problem of the oldest holder that is stuck. Then that of the oldest waiting freeze.
@@ -47,15 +52,21 @@ impl Health<'_> {
     fn overlong<'b>(&self, grant: &'b LogEntry) -> Option<Problem<'b>> {
         let owner = grant.owner()?;
         let stated_ms = owner.warn_held_ms.or(self.configured.warn_held.map(ms));
-        let most_ms = stated_ms.or_else(|| self.usual_limit_ms(grant, &owner))?;
+        let most_ms = stated_ms.or_else(|| self.default_limit_ms(grant, &owner))?;
         (self.log.now_ms.saturating_sub(grant.at_ms) > most_ms).then_some(Problem::Stuck(grant, most_ms))
     }
 
     /// How long a run without `--warn-held` may hold. `None` if it is in nobody's way, or nothing says what is usual.
-    fn usual_limit_ms(&self, grant: &LogEntry, owner: &Owner) -> Option<u64> {
+    fn default_limit_ms(&self, grant: &LogEntry, owner: &Owner) -> Option<u64> {
         let has_blocked = self.has_waiters || self.log.totals.blocked_ms >= Some(grant.at_ms);
-        let least_ms = owner.may_hold_ms.filter(|_| has_blocked)?.max(LEAST_HELD_MS);
-        Some(self.longest_success_ms(grant, owner)?.saturating_mul(TIMES_LONGEST).max(least_ms))
+        let may_hold_ms = owner.may_hold_ms.filter(|_| has_blocked)?;
+        let longest_ms = if owner.is_hold() {
+            // `rlock hold -n -k db 9` never learns whether its script has succeeded.
+            self.log.totals.longest_hold_ms(grant)
+        } else {
+            self.longest_success_ms(grant, owner)
+        };
+        Some(usual_limit_ms(longest_ms?).max(may_hold_ms))
     }
 
     /// The longest success with the run's name, or without a name with its program. The log adds those that the

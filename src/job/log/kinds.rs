@@ -105,6 +105,8 @@ pub enum Cause {
     UnnamedJob,
     /// The run was refused because the clocks disagree on its period.
     WrongClock,
+    /// The run was skipped, but its shell has emptied the file after `>`. Only the log has this cause.
+    EmptiedStdout,
     /// A cause of a newer rlock.
     #[serde(other)]
     Other,

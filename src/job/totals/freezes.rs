@@ -1,13 +1,19 @@
-//! When a key was frozen. The totals keep these times, because a freeze postpones alarms beyond its own end.
+//! When and why a key was frozen. The totals keep that, because a freeze postpones and explains alarms beyond its own
+//! end.
+
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
 use crate::claim::ClaimId;
 use crate::job::log::LEFT_MS;
 use crate::job::{LogEntry, LogEvent, RunResult};
+use crate::text::cut_with_ellipsis;
 
 /// How many of its last freezes a key remembers.
 const MOST_FREEZES: usize = 8;
+/// How many bytes of a freeze's reason it remembers.
+const LONGEST_REASON: usize = 160;
 
 impl LogEntry {
     /// Creates the entry that says for how much longer the key is frozen. `id` is the freeze's claim, so earlier
@@ -57,5 +63,50 @@ impl Freezes {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = [u64; 2]> {
         self.0.iter().copied()
+    }
+}
+
+/// The `--reason` of each of the last freezes that had one, oldest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct FreezeReasons(BTreeSet<FreezeReason>);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+struct FreezeReason {
+    /// When the freeze was logged, and until when the key was then frozen.
+    at_ms: u64,
+    until_ms: u64,
+    text: String,
+}
+
+impl FreezeReasons {
+    /// Notes the reason in `entry`, if that freezes the key.
+    pub(crate) fn add(&mut self, entry: &LogEntry) {
+        let Some(left_ms @ 1..) = entry.left_ms() else { return };
+        let Some(label) = entry.owner().and_then(|owner| owner.label) else { return };
+        let text = cut_with_ellipsis(&label, LONGEST_REASON);
+        self.insert(FreezeReason { at_ms: entry.at_ms, until_ms: entry.at_ms.saturating_add(left_ms), text });
+    }
+
+    pub(crate) fn merge(&mut self, other: &Self) {
+        for reason in &other.0 {
+            self.insert(reason.clone());
+        }
+    }
+
+    fn insert(&mut self, reason: FreezeReason) {
+        self.0.insert(reason);
+        while self.0.len() > MOST_FREEZES {
+            self.0.pop_first();
+        }
+    }
+
+    /// Why the key was frozen at `at_ms`, which lies in this window. Freezes that overlap are one window.
+    pub(crate) fn at(&self, at_ms: u64, [from_ms, until_ms]: [u64; 2]) -> Option<&str> {
+        let mut of_window = self.0.iter().filter(|it| (from_ms..=until_ms).contains(&it.at_ms));
+        let in_force = of_window.clone().find(|it| it.until_ms >= at_ms);
+        // `renew` lengthens a freeze without repeating its reason.
+        in_force.or_else(|| of_window.next_back()).map(|it| it.text.as_str())
     }
 }

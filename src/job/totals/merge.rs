@@ -78,6 +78,7 @@ impl Totals {
         self.blocked_ms = self.blocked_ms.max(other.blocked_ms);
         self.last_hold_ms = self.last_hold_ms.max(other.last_hold_ms);
         self.retired_ms = self.retired_ms.max(other.retired_ms);
+        self.merge_holds(other);
         self.merge_excuses(other);
         for (id, at_ms) in &other.dismissed {
             self.remember_dismissal(*id, *self.dismissed.get(id).unwrap_or(at_ms).max(at_ms));

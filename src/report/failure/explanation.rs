@@ -31,6 +31,9 @@ impl Explanation {
             Some(Self::of_loss(run, log))
         } else if let Some(why) = run.cause().and_then(Cause::refusal) {
             Some(Self::because("not run", why))
+        } else if run.is_emptying() {
+            let file = run.emptied_file().map_or("its output file".into(), |file| shown(file, MOST_SHOWN + 1));
+            Some(Self::because("skipped", &format!("but the shell has emptied {file}")))
         } else if run.cause() == Some(Cause::TimedOut) {
             Some(Self::plain("gave up waiting"))
         } else if run.cause() == Some(Cause::Stopped) && run.stopped_work().is_some() {

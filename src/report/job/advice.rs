@@ -175,6 +175,9 @@ impl Adviser<'_> {
     }
 
     fn failed(&self, Failure { run, line, is_of_host }: &Failure) -> String {
+        if run.is_emptying() {
+            return format!("a skipped run has emptied its output file at {}", self.time(line, run.at_ms));
+        }
         if *is_of_host {
             return "the job succeeds elsewhere, but keeps failing on one host".into();
         }
@@ -204,6 +207,7 @@ impl Adviser<'_> {
             Remedy::RunOwnLine => usual(""),
             Remedy::RunWithoutAttempts => usual(" without --attempts"),
             Remedy::RunAgain => usual(" with --again"),
+            Remedy::MoveRedirection(has_id) => (AdvisedAction::Retry, move_redirection(*has_id), None),
             Remedy::MarkDone(open) => {
                 let command = self.run(open, MARK);
                 let how = match command {
@@ -275,6 +279,14 @@ impl Adviser<'_> {
             suggestion::command(subcommand, operands)
         }
     }
+}
+
+fn move_redirection(has_id: bool) -> String {
+    let again = if has_id { " with --again" } else { "" };
+    format!(
+        "Put the redirection inside the command, as in -c 'COMMAND > FILE'. Then run the job{again} to write \
+         the file anew"
+    )
 }
 
 /// Names an ID, as in `the period that began 2027-03-01 02:30 CET`.

@@ -30,18 +30,27 @@ pub(super) fn cause(problem: &Problem<'_>, log: &History) -> (String, Option<Str
             (format!("a freeze on {place}{pid} has waited for more than {time}"), freeze.host.clone())
         }
         Problem::Overdue(missed) => {
-            let place = missed.host.as_ref().map(|host| format!(", last run on {}", shown(host, MOST_SHOWN)));
-            (deadline(missed, log.now_ms) + &place.unwrap_or_default(), missed.host.clone())
+            let reason = missed.freeze.as_ref().and_then(|freeze| freeze.reason.as_ref());
+            let reason = reason.map(|reason| format!(" ({})", shown(reason, MOST_SHOWN)));
+            (overdue(missed, log) + &reason.unwrap_or_default(), missed.host.clone())
         }
         Problem::DatedAhead(ahead_ms) => (dated_ahead(*ahead_ms), None),
         Problem::Missing => ("in the config file, but no run on record".into(), None),
     }
 }
 
-/// The cause of a problem in the metric's label `reason`, without any text that a command has chosen.
+/// Why a job is overdue, without the reason of a freeze.
+fn overdue(missed: &Deadline, log: &History) -> String {
+    let place = missed.host.as_ref().map(|host| format!(", last run on {}", shown(host, MOST_SHOWN)));
+    let freeze = missed.freeze.as_ref().map(|it| format!(", turned away by the freeze of {}", minute(it.from_ms)));
+    [Some(deadline(missed, log.now_ms)), place, freeze].into_iter().flatten().collect()
+}
+
+/// The cause of a problem in the metric's label `reason`, without any text that a command or a person has chosen.
 pub(super) fn label(problem: &Problem<'_>, log: &History) -> String {
     match problem {
         Problem::Failing(failed) => of_job(failed, &failure::label(&failed.run, log)),
+        Problem::Overdue(missed) => overdue(missed, log),
         // A process can give itself any name.
         Problem::KeptOpen(grant, _) => cause(&Problem::KeptOpen(grant, &RunNotice::kept_open_by(None)), log).0,
         _ => cause(problem, log).0,
@@ -112,6 +121,8 @@ pub(super) fn remarks(
         remarks.extend(texts.iter().flatten().map(|text| named(&line, text)));
     }
     let failures = health.failures().iter().filter(|failure| is_meant(&failure.line));
+    // An emptied file also outlasts the success of its own program.
+    let failures = failures.filter(|failure| !failure.run.is_emptying());
     if let Some((end_ms, program)) = failures.filter_map(|it| health.end_of(it).zip(it.run.program())).max() {
         let (program, end) = (shown(&program, MOST_SHOWN), minute(end_ms));
         remarks.push(format!("another program has succeeded since, so the failure of {program} ends at {end}"));

@@ -50,6 +50,7 @@ pub(super) fn read(text: &str, key: &Key) -> Vec<FailureSample> {
 /// Parses what follows the label `key`.
 fn sample(rest: &str) -> Option<FailureSample> {
     let (labels, value) = rest.rsplit_once("\"} ")?;
+    let labels = labels.rsplit_once("\",file=\"").map_or(labels, |(others, _)| others);
     let (name, is_shared) = labels.rsplit_once(",shared=\"")?;
     let name = match name {
         "" => None,

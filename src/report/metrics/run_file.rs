@@ -16,7 +16,7 @@ use nix::fcntl::{Flock, FlockArg};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::digest::{SHA256, digest};
 
-use super::{earlier, failure_gauge, replace};
+use super::{earlier, failure_gauge, quoted, replace};
 use crate::claim::ClaimId;
 use crate::exit::ExitKind;
 use crate::file::output::copy_if_descriptor;
@@ -43,6 +43,8 @@ pub(crate) struct MeasuredRun {
     pub(crate) step_of: Option<ClaimId>,
     /// If the run has found its ID done: since when, in milliseconds since 1970.
     pub(crate) done_ms: Option<u64>,
+    /// The failure that follows a skip whose shell has emptied its output file.
+    pub(crate) emptying: Option<LogEntry>,
 }
 
 impl MeasuredRun {
@@ -57,6 +59,9 @@ impl MeasuredRun {
             excerpt.add_done(&self.entry, &success, done_ms);
         } else if self.step_of.is_none() || !self.entry.is_skip() {
             excerpt.add(&self.as_logged(self.entry.clone()));
+        }
+        if let Some(failure) = &self.emptying {
+            excerpt.add(&self.as_logged(failure.clone()));
         }
     }
 
@@ -109,7 +114,8 @@ pub(crate) fn write(
     let _lock = lock_directory(&if is_directory { path.join(".") } else { path.with_file_name(".") });
     if !is_directory {
         let old = read(path);
-        replace(path, &(metrics(keys) + &ending(&run.excerpts_after(&old, keys), name.as_deref(), false, now_ms)))?;
+        let text = metrics(keys) + &ending(&run.excerpts_after(&old, keys), name.as_deref(), false, now_ms);
+        replace(path, &with_file_label(&text, path))?;
         return Ok(other_key(&old, keys));
     }
 
@@ -118,6 +124,19 @@ pub(crate) fn write(
         other = other.or(write_in_directory(path, &metrics(slice::from_ref(key)), key, run)?);
     }
     Ok(other)
+}
+
+/// Adds the label `file` to each sample in `text`. Another file may have the same key and name, and a collector drops
+/// all but one of equal series.
+fn with_file_label(text: &str, file: &Path) -> String {
+    // A collector may read several directories.
+    let file = std::path::absolute(file).unwrap_or_else(|_| file.into());
+    let label = quoted(&file.to_string_lossy());
+    let labelled = |line: &str| match line.rsplit_once("} ") {
+        Some((series, value)) if !line.starts_with('#') => format!("{series},file={label}}} {value}\n"),
+        _ => format!("{line}\n"),
+    };
+    text.lines().map(labelled).collect()
 }
 
 /// Does what [`write`] does, for one key in a `directory`.

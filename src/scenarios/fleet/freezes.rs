@@ -26,7 +26,7 @@ impl Fleet {
             let claim = self.freeze_claim(&owner);
             if let Some(held) = self.freeze_of(&key) {
                 let until_ms = held.until_ms.max(self.now_ms() + length_ms);
-                self.hold_frozen(&key, held, until_ms);
+                self.hold_frozen(&key, Entry { metadata: claim.metadata, ..held }, until_ms);
             } else if self.store.status(&key).is_unknown() {
                 self.hold_frozen(&key, claim, self.now_ms() + length_ms);
             } else {

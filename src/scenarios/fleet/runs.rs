@@ -26,6 +26,8 @@ pub(in crate::scenarios) struct Behaviour {
     pub(in crate::scenarios) takes_ms: Option<u64>,
     pub(in crate::scenarios) fate: Fate,
     pub(in crate::scenarios) stderr: Option<String>,
+    /// The older file that the shell empties for the command's stdout.
+    pub(in crate::scenarios) emptied_file: Option<String>,
     /// How long before its first request rlock was started, as with `--jitter`.
     pub(in crate::scenarios) delayed_ms: u64,
     /// Whether the run is a step under the `acquire` that holds its keys.
@@ -37,7 +39,15 @@ pub(in crate::scenarios) struct Behaviour {
 impl Default for Behaviour {
     fn default() -> Self {
         let fate = Fate::Ends(CommandEnd::Code(0));
-        Self { takes_ms: Some(1000), fate, stderr: None, delayed_ms: 0, is_step: false, has_background: false }
+        Self {
+            takes_ms: Some(1000),
+            fate,
+            stderr: None,
+            emptied_file: None,
+            delayed_ms: 0,
+            is_step: false,
+            has_background: false,
+        }
     }
 }
 
@@ -125,6 +135,7 @@ impl Fleet {
             None => None,
         };
         let mut process = SimulatedRun::new(settings, run, owner, self.next_id());
+        process.emptied_file.clone_from(&behaviour.emptied_file);
 
         if let Some((error, cause)) = error {
             let exit = process.fail(&error, cause);

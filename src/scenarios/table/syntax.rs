@@ -130,6 +130,7 @@ pub(super) fn behaviour(text: &str) -> Result<Behaviour, String> {
             ("killed", "") => behaviour.fate = Fate::Killed,
             ("not", "found") => behaviour.fate = Fate::NotFound,
             ("stderr", text) => behaviour.stderr = Some(text.into()),
+            ("empties", file) => behaviour.emptied_file = Some(file.into()),
             ("takes", duration) => behaviour.takes_ms = Some(duration_ms(duration)?),
             ("hangs", "") => behaviour.takes_ms = None,
             ("delayed", duration) => behaviour.delayed_ms = duration_ms(duration)?,

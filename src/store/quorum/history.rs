@@ -154,6 +154,7 @@ fn totals(logs: &[&History], majority: usize, now_ms: u64) -> Totals {
     totals.blocked_ms = latest(&|own| own.blocked_ms);
     totals.last_hold_ms = logs.iter().filter_map(|log| log.totals.last_hold_ms).max();
     for log in logs {
+        totals.merge_holds(&log.totals);
         totals.merge_excuses(&log.totals);
     }
     let expectations = logs.iter().filter(|log| log.totals.expected.at_ms > 0);

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use crate::cli::support::metrics::of_run;
 use kit::{Calls as _, Fate, Proxy, Running, Sentinel, Server, Way, until};
 use nix::sys::signal::Signal;
 use rlock::claim::{ClaimId, RenewRequest};
@@ -289,8 +290,8 @@ fn reports_unproven(fixture: &Fixture, run: Running, count: usize) {
     assert_eq!(fixture.rlock(["history", "job"]).done().stdout.matches(UNPROVEN).count(), count);
     let metrics = fixture.rlock(["metrics", "job"]).done().code(0).stdout;
     assert!(metrics.contains(&format!("rlock_unproven_reclaims_total{{key=\"job\"}} {count}\n")), "{metrics}");
-    let of_run = fixture.lines("metrics");
-    assert!(of_run.contains(&format!("rlock_run_unproven_reclaims{{key=\"job\"}} {count}")), "{of_run:?}");
+    let own = of_run(fixture, "metrics");
+    assert!(own.contains(&format!("rlock_run_unproven_reclaims{{key=\"job\"}} {count}\n")), "{own}");
 }
 
 #[test]

@@ -4,6 +4,7 @@ use kit::{Running, until};
 use serde_json::Value;
 
 use super::Fixture;
+use crate::cli::support::metrics::of_run;
 
 /// `RUN` is the run in question, on the key `$K`. `hold` keeps a key busy by a run that is not logged.
 const PRELUDE: &str = r#"
@@ -140,7 +141,7 @@ fn shows_failure(fixture: &Fixture, key: &str) -> [bool; 4] {
 }
 
 fn file_shows_failure(fixture: &Fixture, key: &str) -> bool {
-    let metrics = fixture.written(&format!("{key}.prom"));
+    let metrics = of_run(fixture, &format!("{key}.prom"));
     let labels = [true, false].map(|shared| format!("key={key:?},shared=\"{shared}\""));
     labels.iter().any(|labels| sample(&metrics, "run_last_failure_timestamp_seconds", labels) > 0.0)
 }
@@ -178,7 +179,7 @@ fn assert_run_agrees(fixture: &Fixture, ending: &Case) {
     let &(key, _, result, cause) = ending;
     let report = fixture.reports(&format!("{key}.json")).remove(0);
     assert_eq!((report["result"].as_str(), report["cause"].as_str()), (Some(result), cause), "report of {key}");
-    let metrics = fixture.written(&format!("{key}.prom"));
+    let metrics = of_run(fixture, &format!("{key}.prom"));
     let flags = [
         sample(&metrics, "run_result", &format!("key={key:?},result={result:?}")) > 0.0,
         sample(&metrics, "run_wait_timed_out", &format!("key={key:?}")) > 0.0,

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::Fixture;
 use crate::cli::subcommands::acquire_release::acquire;
+use crate::cli::support::metrics::of_run;
 use crate::cli::support::sandbox::ELSEWHERE;
 
 const LANES: u64 = 20;
@@ -154,7 +155,8 @@ fn check_sees_the_last_success_beyond_both_bounds_of_the_log() {
     check("--max-age=1h", 1, &format!("RLOCK WARNING - job: no success on record; free{whose} | held=0s waiters=0"));
     check("x* --max-held=1h", 64, "RLOCK UNKNOWN - x*: `x*` is a key here, not a pattern");
     rlock(&fixture, "run -k x* true").assert_only_message(0, "`x*` is locked as one key");
-    check("x* --max-held=1h", 0, "RLOCK OK");
+    rlock(&fixture, "check x* --max-held=1h").code(0);
+    check("--max-held=1h", 1, "RLOCK WARNING - job: missing: no run on record");
     rlock(&fixture, "run -k job --log-max-age=100ms true").is(0, "");
     until("the entries have expired", || rlock(&fixture, "history job").stderr.contains("last success"));
     check("--max-age=32d", 0, "RLOCK OK - job: last success");
@@ -200,7 +202,7 @@ fn the_holder_and_the_log_learn_who_forced_the_release() {
         holder.done().assert_message(79, &["force-release", &told]);
         let failed = rlock(&fixture, "history --failed job").stdout;
         assert!(failed.contains(&logged) && failed.lines().count() == 2, "{failed}");
-        assert!(fixture.written("run.prom").contains(r#"rlock_run_result{key="job",result="force_released"} 1"#));
+        assert!(of_run(&fixture, "run.prom").contains(r#"rlock_run_result{key="job",result="force_released"} 1"#));
     }
 }
 
@@ -235,7 +237,7 @@ fn metrics_files_are_valid_and_replaced_in_one_step() {
     let key = r#"a"\ü"#;
     let _holder = fixture.holder(key, &["sleep", "600"]);
     fixture.run(key, &["--skip", "--metrics=m.prom", "true"]).done().is(0, "");
-    assert!(fixture.written("m.prom").contains(r#"rlock_run_result{key="a\"\\ü",result="busy"} 1"#));
+    assert!(of_run(&fixture, "m.prom").contains(r#"rlock_run_result{key="a\"\\ü",result="busy"} 1"#));
     passes_promtool(&fixture, "m.prom");
     let before = fs::metadata(fixture.path("m.prom")).unwrap();
     fixture.through("sh", &["-c", r#"umask 077; "$R" metrics --output=m.prom"#]).done().is(0, "");

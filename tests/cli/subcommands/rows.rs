@@ -260,7 +260,8 @@ fn jobs_that_share_a_file_keep_their_failures() {
     let fixture = Fixture::new();
     let run = |options: &str, code| {
         rlock(&fixture, &format!("run -k job --metrics job.prom {options}")).is(code, "");
-        failures(&fixture, "job.prom")
+        let without_file = |labels: String| labels.split_once(",file=").unwrap().0.to_owned() + "}";
+        failures(&fixture, "job.prom").into_iter().map(without_file).collect::<Vec<_>>()
     };
     let dump = r#"{key="job",name="dump",shared="false"}"#;
     let unnamed = r#"{key="job",shared="false"}"#;

@@ -3,6 +3,7 @@
 pub(crate) mod github_job;
 pub(crate) mod job;
 pub(crate) mod manual;
+pub(crate) mod metrics;
 pub(crate) mod overlap;
 pub(crate) mod paused;
 pub(crate) mod pipeline;

@@ -31,7 +31,7 @@ impl Host {
 
     fn write(&self, entry: &LogEntry, done_ms: Option<u64>) {
         let step_of = entry.id.filter(|_| entry.is_step());
-        let run = MeasuredRun { entry: entry.clone(), step_of, done_ms };
+        let run = MeasuredRun { entry: entry.clone(), step_of, done_ms, emptying: None };
         write(&self.path, &|_| "rlock_run_renewals 0\n".into(), slice::from_ref(&self.key), &run).unwrap();
     }
 
