@@ -45,10 +45,10 @@ pub(crate) use self::failures::ResolutionTimes;
 pub use self::health::RetireTarget;
 pub(crate) use self::health::{
     Caveat, Configured, Deadline, Failure, Health, JobState, MOST_AHEAD_MS, MOST_FREEZE_WAIT_MS, MOST_KEPT_OPEN_MS,
-    NamedJob, OnceId, Problem, Remedy, attempts_left, host_of,
+    NamedJob, OnceId, Owing, Problem, Remedy, attempts_left, host_of,
 };
 pub(crate) use self::identity::{JobSchedule, SHARED};
-use self::jobs::{Job, MOST_HOSTS, MOST_PROGRAMS, ProgramSuccess, make_room, name_in};
+use self::jobs::{CommandLine, Job, MOST_HOSTS, MOST_PROGRAMS, OwedCause, OwedRun, ProgramSuccess, make_room, name_in};
 pub(crate) use self::jobs::{Jobs, MOST_JOBS};
 pub(crate) use self::log::{
     ALREADY_DONE, FAILURE_KEPT_FOR, KEPT_FAILURES, LeaseEnd, Losses, MOST_MINOR_ENTRIES, RECENT_RUNS, Span, keep_newest,

@@ -1,25 +1,29 @@
 //! Decides where a failure is kept, and which success ends it.
 //!
-//! A failure is kept in up to four [`FailureScope`]s, and is *open* while any of them has it. Each scope has room
+//! A failure is kept in up to five [`FailureScope`]s, and is *open* while any of them has it. Each scope has room
 //! for one failure, so a later one takes its place.
 //!
 //! | scope | which failures | what shows as `failing` |
 //! |---|---|---|
 //! | the key, once for readers and once for writers | all | each |
 //! | the program | see [`LogEntry::failed_program`] | each, for 24 hours |
+//! | the command line | see [`LogEntry::has_failed_for_line`] | a repeated one, for 24 hours |
 //! | the job | see [`Run::has_failed_for_job`] | each |
 //! | the job's host | see [`Run::has_failed_for_host`] | a repeated one, for a week plus two periods |
 //!
-//! [`Success::ends`] is the only rule for successes. `rlock retire` also ends failures, and `health/failures.rs` hides
-//! those that need nobody's attention. `once/attempt/objections.rs` decides which run is refused for lack of a name.
+//! [`Success::ends`] is the only rule for successes, and `streaks.rs` says which failures are repeated. `rlock retire`
+//! also ends failures, and `health/failures.rs` hides those that need nobody's attention.
+//! `once/attempt/objections.rs` decides which run is refused for lack of a name.
 
-mod hosts;
+mod lines;
 mod programs;
 mod resolution;
+mod streaks;
 
-pub(super) use self::hosts::FailedHosts;
+pub(super) use self::lines::FailedLines;
 pub(super) use self::programs::{FailedPrograms, OUTLASTS_MS};
 pub(crate) use self::resolution::ResolutionTimes;
+pub(super) use self::streaks::Streaks;
 use super::once::job::MARK;
 use super::{Cause, LogEntry, Run, RunResult};
 use crate::claim::Owner;
@@ -30,16 +34,17 @@ use crate::exit::ExitKind;
 pub(super) enum FailureScope {
     Key,
     Program,
+    Line,
     Job {
         /// Whether the success counts for this job, as `identity.rs` decides.
         is_own: bool,
     },
+    /// A job in which a host has gone from the failure's program to that of the success, or the other way.
+    Rollout,
     /// A host of a job that the success counts for.
     Host {
         /// Whether the success was on this host.
         is_own: bool,
-        /// Whether the host has failed together with others, and did not already keep failing.
-        met_outage: bool,
     },
 }
 
@@ -109,17 +114,22 @@ impl<'a> Success<'a> {
                 SuccessKind::Release => false,
             },
 
+            // `make backup` keeps failing. `make prune` does not end that, but the next `make backup` does.
+            FailureScope::Line => is_run && !is_lesser && self.stands_for_line_of(failure),
+
             FailureScope::Job { is_own } => match refused_run(failure) {
                 // `--once-per day -- vacuum` was refused, since `backup` has taken the day's ID. Both look like one
                 // job, so the next `backup` must not end that. `vacuum` does, under whichever name it has got.
-                Some(refused) => is_run && self.cures_refusal_of(&refused),
+                Some(refused) => is_run && self.cures_refusal_of(&refused, failure.has_same_program()),
                 // `--name dump` has failed. Only `--name dump` ends that, on any host and with any command.
                 None => is_run && is_own,
             },
 
-            // web2 has failed. A success on web1 does not show that web2 works, unless web3 has failed too: then the
-            // database was probably down for all.
-            FailureScope::Host { is_own, met_outage } => is_run && (is_own || met_outage),
+            // `backup` on web2 was refused for `backup-v2`, which has since turned out to be the same job.
+            FailureScope::Rollout => is_run,
+
+            // web2 has failed. A success on web1 does not show that web2 works.
+            FailureScope::Host { is_own } => is_run && is_own,
         }
     }
 
@@ -151,12 +161,31 @@ impl<'a> Success<'a> {
         false
     }
 
-    /// Whether the success makes up for a run that was `refused` for lack of a name.
-    fn cures_refusal_of(&self, refused: &Owner) -> bool {
+    /// Whether the success shows that the command line of `failure` needs no more attention.
+    fn stands_for_line_of(&self, failure: &LogEntry) -> bool {
+        let (Some(own), Some(failed)) = (self.entry.and_then(LogEntry::owner), failure.owner()) else { return false };
+
+        // The line has succeeded, with a name or without. Or `true` says that somebody has seen to it.
+        if own.args == failed.args || own.cmd.as_deref() == Some(MARK) {
+            return true;
+        }
+        // `--once-per day -- backup` has failed, and `--once 2027-03-01 -- repair` makes up its period.
+        if failed.once_per.is_some() && own.once_per.is_none() && own.once_name.is_none() && own.once == failed.once {
+            return true;
+        }
+        // `sync web2` has timed out while `sync web1` did the work.
+        !failure.is_fault_of_run() && own.host != failed.host
+    }
+
+    /// Whether the success makes up for a run that was `refused` for lack of a name. `has_same_program` is whether that
+    /// run's own program had taken its ID.
+    fn cures_refusal_of(&self, refused: &Owner, has_same_program: bool) -> bool {
         let Some(own) = self.entry.and_then(LogEntry::owner) else { return false };
 
-        // `--name vacuum --once-per day -- vacuum`: the line has got its name.
-        if own.cmd == refused.cmd {
+        // `--name vacuum --once-per day -- vacuum`: the line has got its name. But `make backup` without a name does
+        // nothing for `make prune`.
+        let may_be_rival = has_same_program && own.once_name.is_none() && own.args != refused.args;
+        if own.cmd == refused.cmd && !may_be_rival {
             return true;
         }
         // `--once-per day -- true`: somebody has marked the refused ID as done, or a later period.
@@ -166,8 +195,8 @@ impl<'a> Success<'a> {
     }
 }
 
-/// The owner of `failure`, if that was refused because another program without a name has its ID.
-fn refused_run(failure: &LogEntry) -> Option<Owner> {
+/// The owner of `failure`, if that was refused because another command without a name has its ID.
+pub(super) fn refused_run(failure: &LogEntry) -> Option<Owner> {
     if failure.cause() != Some(Cause::UnnamedJob) {
         return None;
     }
@@ -198,6 +227,23 @@ impl LogEntry {
         }
     }
 
+    /// Whether this failure is kept for its command line. With a name, the job keeps it.
+    fn has_failed_for_line(&self) -> bool {
+        if !self.is_failure() || self.is_step() || self.cannot_succeed() {
+            return false;
+        }
+        // A stop was somebody's decision, and a run that was refused its ID has a rule of its own.
+        if self.was_told_to_stop() || self.cause() == Some(Cause::UnnamedJob) {
+            return false;
+        }
+        self.owner().is_some_and(|owner| owner.once_name.is_none())
+    }
+
+    /// Whether the run has failed by itself, and not for a timeout, a force-release or a stop.
+    fn is_fault_of_run(&self) -> bool {
+        matches!(self.result, Some(RunResult::Failed | RunResult::Lost)) && !self.was_told_to_stop()
+    }
+
     pub(crate) fn is_not_found(&self) -> bool {
         self.code == Some(ExitKind::NotFound.number())
     }
@@ -211,8 +257,8 @@ impl Run<'_> {
         self.entry.is_failure() && (once.is_some() || once_name.is_some() || expect_ms.is_some())
     }
 
-    /// Whether the run's failure is kept for its host. A timeout, a force-release or a stop is not the host's fault.
+    /// Whether the run's failure is kept for its host. The lack of a name is not the host's fault.
     pub(super) fn has_failed_for_host(&self) -> bool {
-        matches!(self.entry.result, Some(RunResult::Failed | RunResult::Lost)) && !self.entry.was_told_to_stop()
+        self.entry.is_fault_of_run() && self.entry.cause() != Some(Cause::UnnamedJob)
     }
 }

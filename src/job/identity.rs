@@ -2,7 +2,7 @@
 //!
 //! A job is kept once for each of its [lines](JobSchedule). **A run with the name and the schedule of a known line
 //! belongs to it, whatever its command.** So `--expect 26h -- backup` and `--expect 26h -- vacuum` are one job, and only
-//! the failures of their programs tell them apart.
+//! their failures and their hosts' commands tell them apart.
 //!
 //! Two different lines are of *the same job* if they have the same name, or else no name and the same command line.
 //! Steps, `acquire` and `hold` belong to no job.
@@ -158,7 +158,8 @@ impl Jobs {
         let is_given = run.owner.once_name.as_deref() == Some(name);
         let mut handles = Vec::new();
         for (handle, job) in &self.0 {
-            if name_in(handle) == name && job.is_monitored() && (is_given || job.is_command_of(run)) {
+            let has_command = job.is_command_of(run) || job.is_command_on_host_of(run);
+            if name_in(handle) == name && job.is_monitored() && (is_given || has_command) {
                 handles.push(handle.clone());
             }
         }

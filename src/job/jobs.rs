@@ -1,15 +1,19 @@
 //! The jobs of a key, and how a run changes them. `identity.rs` decides which of them the run counts for.
 
+mod commands;
 mod job;
 mod manual;
 mod merge;
+mod owed;
 mod successes;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::commands::CommandLine;
 pub(crate) use self::job::Job;
+pub(super) use self::owed::{OwedCause, OwedRun};
 pub(crate) use self::successes::ProgramSuccess;
 use super::failures::Success;
 use super::identity::{JobIdentity, Relation};
@@ -50,6 +54,9 @@ impl Jobs {
             if let Some(id) = period {
                 job.add_period(id, entry.at_ms);
             }
+            if is_own {
+                job.add_command(&run);
+            }
             if let Some(success) = &success {
                 job.end_failures(success, &run, counts);
             }
@@ -76,7 +83,13 @@ impl Jobs {
     /// Changes the map as the `relation` of `run` demands. Returns the handle of the job that now has the run's line.
     fn apply(&mut self, relation: Relation, run: &Run<'_>) -> Option<String> {
         let job = match relation {
-            Relation::Known(handle) => return Some(handle),
+            Relation::Known(handle) => {
+                // Beside `--expect`, an edit of `--once-per` leaves the line as it is.
+                if let Some(job) = self.0.get_mut(&handle).filter(|job| job.has_other_periods_than(run)) {
+                    job.keep_missed_run(&run.line, run);
+                }
+                return Some(handle);
+            }
             Relation::Manual => return None,
             Relation::Behind(handle) => {
                 self.0.entry(handle).and_modify(|job| job.edits_mut().note_behind(run));
@@ -111,6 +124,7 @@ impl Jobs {
         if old.name() != run.line.name() {
             self.0.insert(handle.into(), Job::retired(&old, run.entry.at_ms));
         }
+        job.keep_missed_run(&old, run);
         job.edit(old, &run.line);
         job
     }

@@ -64,12 +64,14 @@ const KILLED_LATE_MS: &str = "killed_late_ms";
 pub(super) const LEFT_MS: &str = "left_ms";
 const LOSS: &str = "loss";
 const MARKED: &str = "marked";
+const OWED: &str = "owed";
 pub(super) const PLAIN_CMD: &str = "plain_cmd";
 pub(super) const RECORDED: &str = "recorded";
 const RELEASED_BY: &str = "released_by";
+const SAME_PROGRAM: &str = "same_program";
 const SIGNAL: &str = "signal";
 pub(super) const STDERR: &str = "stderr";
-const KNOWN_FIELDS: [&str; 17] = [
+const KNOWN_FIELDS: [&str; 19] = [
     ATTEMPTS_LEFT,
     CAUSE,
     COMMAND_CODE,
@@ -82,9 +84,11 @@ const KNOWN_FIELDS: [&str; 17] = [
     LEFT_MS,
     LOSS,
     MARKED,
+    OWED,
     PLAIN_CMD,
     RECORDED,
     RELEASED_BY,
+    SAME_PROGRAM,
     SIGNAL,
     STDERR,
 ];
@@ -321,6 +325,24 @@ impl LogEntry {
 
     pub(crate) fn with_marked(self, jobs: &[JobSchedule]) -> Self {
         self.with_field(MARKED, (!jobs.is_empty()).then_some(jobs))
+    }
+
+    /// Whether the run has skipped a period that may be owed, since the store had no record of it.
+    pub(super) fn is_owed(&self) -> bool {
+        self.field(OWED) == Some(true)
+    }
+
+    pub(crate) fn with_owed(self, is_owed: bool) -> Self {
+        self.with_field(OWED, is_owed.then_some(true))
+    }
+
+    /// Whether the run was refused for another command line of its own program.
+    pub(super) fn has_same_program(&self) -> bool {
+        self.field(SAME_PROGRAM) == Some(true)
+    }
+
+    pub(crate) fn with_same_program(self, is_same: bool) -> Self {
+        self.with_field(SAME_PROGRAM, is_same.then_some(true))
     }
 
     /// The key's totals just before this run. The store adds them to the entry of every counted run except skips.

@@ -6,10 +6,12 @@
 
 pub(crate) mod ambiguity;
 pub(crate) mod attempt;
+mod catch_up;
 pub(crate) mod edit;
 pub(crate) mod invocation;
 pub(crate) mod job;
 pub(crate) mod merge;
+mod words;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -108,6 +110,11 @@ impl OnceRecord {
     /// Whether the period was skipped without any start, because its schedule was new.
     pub(crate) fn is_closed(&self) -> bool {
         self.done && self.attempts == 0
+    }
+
+    /// Whether the period is closed, but stays owed.
+    pub(crate) fn is_owed(&self) -> bool {
+        self.is_closed() && self.job.as_ref().is_some_and(|job| job.owed)
     }
 
     /// The enclosing claim that the record's attempt adopted, if any.

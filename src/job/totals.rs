@@ -19,11 +19,11 @@ pub(crate) use self::excerpt::Excerpt;
 pub(super) use self::freezes::{FreezeReasons, Freezes};
 use self::holds::Holds;
 pub(crate) use self::queue::{FoldUrgency, QueuedEntry};
-use super::failures::{FailedPrograms, FailureScope, Success, SuccessKind};
+use super::failures::{FailedLines, FailedPrograms, FailureScope, Success, SuccessKind};
 use super::log::{Earlier, FAILURE_KEPT_FOR, STDERR, Skips};
 use super::schedule::expectation::Expectation;
 use super::{
-    Cause, JobSchedule, Jobs, KEPT_FAILURES, LogEntry, LogEvent, RECENT_RUNS, RunResult, RunVerdict, Unknown,
+    Cause, Job, JobSchedule, Jobs, KEPT_FAILURES, LogEntry, LogEvent, RECENT_RUNS, RunResult, RunVerdict, Unknown,
     is_default, make_room,
 };
 use crate::claim::{ClaimId, metadata};
@@ -132,6 +132,8 @@ pub struct Totals {
     pub(super) freeze_reasons: FreezeReasons,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) programs: FailedPrograms,
+    #[serde(skip_serializing_if = "is_default")]
+    lines: FailedLines,
     /// The results of the last runs, oldest first and without skips.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) recent: Vec<RunResult>,
@@ -177,6 +179,7 @@ impl Totals {
             self.set_failures(&[]);
             self.programs = FailedPrograms::default();
             self.holds = Holds::default();
+            self.lines = FailedLines::default();
             self.set_jobs(Jobs::default());
         } else if entry.is_dismissal() {
             self.dismiss(entry);
@@ -200,6 +203,7 @@ impl Totals {
         let is_ended = |failure: &LogEntry| failure.id.is_some_and(|id| ends.failures.contains(&id));
         jobs.retain_failures(|failure| !is_ended(failure));
         self.set_jobs(jobs);
+        self.lines.retain(|failure| !is_ended(failure));
         for failure in [&mut self.reader_failure, &mut self.writer_failure] {
             failure.take_if(|text| LogEntry::from_json(text).is_some_and(|failure| is_ended(&failure)));
         }
@@ -317,6 +321,7 @@ impl Totals {
         self.set_failures(&failures);
         self.jobs.retain_failures(|failure| failure.id != loss.id);
         self.programs.retain(|failure| failure.id != loss.id);
+        self.lines.retain(|failure| failure.id != loss.id);
         if let Some(at) = self.recent.iter().rposition(|result| *result == RunResult::Lost) {
             self.recent.remove(at);
         }
@@ -324,6 +329,14 @@ impl Totals {
 
     pub(crate) fn jobs(&self) -> &Jobs {
         &self.jobs
+    }
+
+    /// The job of a run that has just begun, as it is once the store knows of that run.
+    pub(super) fn job_of(&self, run: &LogEntry) -> Option<Job> {
+        let mut jobs = self.jobs.clone();
+        jobs.add(run, false);
+        let handle = jobs.handle_of(&run.line())?;
+        jobs.0.remove(&handle).filter(Job::is_monitored)
     }
 
     /// Replaces the key's jobs. A retired key has none.
@@ -356,7 +369,7 @@ impl Totals {
         }
     }
 
-    /// Applies the end of a run or step to the failures that are kept for the key and for its programs.
+    /// Applies the end of a run or step to the failures that are kept for the key, its programs and its lines.
     fn fold_failures(&mut self, entry: &LogEntry) {
         if entry.is_failure() {
             self.keep_failure(entry);
@@ -367,6 +380,7 @@ impl Totals {
             }
         }
         self.programs.add(entry);
+        self.lines.add(entry);
     }
 
     fn keep_failure(&mut self, entry: &LogEntry) {
@@ -437,7 +451,16 @@ impl Totals {
 
     /// The last failure of each program without a name, unless it has succeeded since or a user has ended the failure.
     pub(super) fn failed_programs(&self) -> impl Iterator<Item = LogEntry> {
-        self.programs.failures().filter(|run| Some(run.at_ms) > self.last_retirement_ms() && !self.is_dismissed(run))
+        self.programs.failures().filter(|run| !self.is_ended_by_user(run))
+    }
+
+    /// The same for each command line that keeps failing.
+    pub(super) fn failed_lines(&self) -> impl Iterator<Item = LogEntry> {
+        self.lines.failures().filter(|run| !self.is_ended_by_user(run))
+    }
+
+    fn is_ended_by_user(&self, failure: &LogEntry) -> bool {
+        Some(failure.at_ms) <= self.last_retirement_ms() || self.is_dismissed(failure)
     }
 
     /// Replaces the unresolved failures with at most two of `failures`: the last shared run and the last other run.

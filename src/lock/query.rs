@@ -2,11 +2,11 @@
 
 use crate::claim::{Detail, OpResult, RenewResult};
 use crate::clock::{BootInstant, wall_ms};
-use crate::job::History;
 use crate::job::once::OnceRecord;
 use crate::job::once::attempt::{OnceRequest, Presence, WallClocks};
+use crate::job::{History, Totals};
 use crate::key::Key;
-use crate::store::StoreErrorKind::{Config, Refused};
+use crate::store::StoreErrorKind::{Cancelled, Config, Refused};
 use crate::store::{Backend, StoreError, StoreResult};
 
 #[derive(Clone, Debug)]
@@ -25,6 +25,8 @@ pub(crate) enum Answer {
     Record(Option<OnceRecord>, WallClocks),
     /// `None` if the login may not list the records, which earlier releases did not need.
     Records(Option<Vec<OnceRecord>>),
+    /// Empty if they cannot be read, as without the right to.
+    Totals(Box<Totals>),
     Presence(Presence),
     Log(Box<History>),
     /// The metadata of a claim with a higher build number, if there is such a claim.
@@ -46,6 +48,10 @@ impl Answer {
             OnceRequest::List => Self::Records(match store.list_once(key, deadline) {
                 Err(StoreError { kind: Refused | Config, .. }) => None,
                 records => Some(records?),
+            }),
+            OnceRequest::Totals => Self::Totals(match store.totals(key, deadline) {
+                Err(error) if !error.is_transient() && error.kind != Cancelled => Box::default(),
+                totals => Box::new(totals?),
             }),
             OnceRequest::Probe(record) => {
                 let claim = record.adopted().unwrap_or(record.claim);

@@ -64,6 +64,7 @@ fn how(run: &LogEntry) -> String {
         (Some(RunResult::Lost), ..) => "lost the lock".into(),
         _ if run.is_step() && run.outcome == Some(word(ExitKind::Lost)) => "lost the lock".into(),
         (Some(RunResult::ForceReleased), ..) => "force-released".into(),
+        (Some(RunResult::Busy), Some(Cause::UnnamedJob), ..) => "skipped for another command".into(),
         (_, Some(Cause::TimedOut), ..) => "timed out waiting".into(),
         (_, Some(Cause::EmptiedStdout), ..) => "a skip emptied its output file".into(),
         _ if run.outcome == Some(word(ExitKind::MaxRuntime)) => "exceeded --max-runtime".into(),

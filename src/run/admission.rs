@@ -195,6 +195,7 @@ impl Admission {
                 attempt.on_clocks(clocks);
             }
             (_, Ok(Answer::Records(records)), Some(attempt)) => attempt.on_list(records),
+            (_, Ok(Answer::Totals(totals)), Some(attempt)) => attempt.on_totals(*totals),
             (Query::Once(OnceRequest::Probe(record)), Ok(Answer::Presence(presence)), Some(attempt)) => {
                 attempt.on_presence(record.claim, presence);
             }

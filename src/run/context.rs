@@ -257,7 +257,7 @@ impl<'a> RunContext<'a> {
     /// Sets the outcome of a run that `--once` fails with this `objection`, and returns the exit.
     pub(super) fn on_objection(&mut self, objection: &Objection) -> Exit {
         let (outcome, cause) = match objection {
-            Objection::OtherProgram(_) | Objection::OtherLine(_) => (ExitKind::Usage, Cause::UnnamedJob),
+            Objection::TakenId(_) | Objection::TakenPeriod(_) => (ExitKind::Usage, Cause::UnnamedJob),
             Objection::OtherPeriod(_) | Objection::DatedAhead(..) => (ExitKind::Config, Cause::WrongClock),
         };
         self.state.note_cause(cause);

@@ -53,6 +53,10 @@ pub(super) struct Reporter {
     reported: Vec<Survivor>,
     /// The jobs whose present period the run marks as done if it records its success.
     marked: Vec<JobSchedule>,
+    /// Whether the run has skipped a period that stays owed.
+    is_owed: bool,
+    /// Whether the run was refused for another command line of its own program.
+    has_same_program: bool,
 }
 
 impl Reporter {
@@ -75,6 +79,8 @@ impl Reporter {
             to_restore: None,
             reported: Vec::new(),
             marked: Vec::new(),
+            is_owed: false,
+            has_same_program: false,
         }
     }
 

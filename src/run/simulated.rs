@@ -23,7 +23,6 @@ use crate::job::{Cause, LogEntry};
 use crate::lock::claimant::PrecheckResult;
 use crate::lock::message::AcquireFailure;
 use crate::lock::query::{Answer, Query};
-use crate::report::OnceNotice;
 use crate::settings::{RunSettings, Settings};
 use crate::store::{Backend, KeyStatus};
 
@@ -246,7 +245,7 @@ fn decide(
                 return Some(context.on_refused(&record));
             }
             AdmissionAction::Object(index, objection) => {
-                reporter.not_admitted(&keys[index], &OnceNotice::Objected(&objection, keys));
+                reporter.objected(keys, index, &objection);
                 return Some(context.on_objection(&objection));
             }
             AdmissionAction::Recorded => reporter.recorded(),

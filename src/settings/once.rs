@@ -1,5 +1,6 @@
 //! Resolves `--once` and `--once-per`, and the options that go with them.
 
+use std::env;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -107,7 +108,7 @@ fn invocation(period: Option<&Period>, started: Duration) -> Invocation {
     let is_local = period.is_some_and(|period| !matches!(period, Period::Fixed(_)));
     let ambiguities = warnings.into_iter().filter(|_| is_local).map(Ambiguity::Setting).collect();
     let cadence = period.and_then(|period| Cadence::new(period.clone(), zone.clone(), now));
-    Invocation { now, zone, cadence, ambiguities }
+    Invocation { now, zone, cadence, ambiguities, temp_dir: env::temp_dir().to_string_lossy().into() }
 }
 
 fn needs_exclusive_lock(args: &RunArgs, sources: &Sources) -> Error {

@@ -17,7 +17,7 @@ use super::{
 use crate::claim::{ClaimId, Detail, Limit, Op, OpResult};
 use crate::clock::BootInstant;
 use crate::job::once::OnceRecord;
-use crate::job::{History, LogEntry};
+use crate::job::{History, LogEntry, Totals};
 use crate::key::Key;
 use crate::net::extended_wait::Scout;
 
@@ -95,6 +95,11 @@ pub trait Records {
     /// such as skips. A run whose lease has expired counts as lost, even if no operation has noticed that yet. A key
     /// that cannot be read in bulk gets a new timeout of the same length.
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>>;
+
+    /// Reads the totals of `key` on behalf of a run, whose login may lack the right to read the entries.
+    fn totals(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Totals> {
+        Ok(self.history(std::slice::from_ref(key), 0, deadline)?.pop().unwrap_or_default().totals)
+    }
 
     /// Reads the `--once` record with this stored ID on behalf of a run. An unreadable record is an error.
     fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<OnceRecord>>;

@@ -49,7 +49,7 @@ use super::{
 use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
 use crate::job::once::OnceRecord;
-use crate::job::{History, LogEntry};
+use crate::job::{History, LogEntry, Totals};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::extended_wait::Scout;
@@ -185,6 +185,10 @@ impl Records for Quorum {
 
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
         self.read_logs(keys, newest, deadline)
+    }
+
+    fn totals(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Totals> {
+        self.read_totals(key, deadline)
     }
 
     fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<OnceRecord>> {

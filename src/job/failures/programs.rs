@@ -53,14 +53,19 @@ impl FailedPrograms {
 }
 
 impl History {
-    /// The failures that are open for the key or for a program, oldest first.
+    /// The failures that are open for the key, for a program or for a command line, oldest first.
     pub(crate) fn open_failures(&self) -> Vec<LogEntry> {
         let of_key = self.totals.failures();
         let mut failures = of_key.clone();
         for failure in self.totals.failed_programs() {
-            let has_lapsed = self.now_ms >= failure.at_ms.saturating_add(OUTLASTS_MS);
             let is_listed = of_key.iter().any(|listed| listed.has_program_of(&failure));
-            if !has_lapsed && !is_listed && !self.has_end_of(&failure) {
+            if !is_listed && self.is_open(&failure, FailureScope::Program) {
+                failures.push(failure);
+            }
+        }
+        for failure in self.totals.failed_lines() {
+            let is_listed = failures.iter().any(|listed| listed.id == failure.id);
+            if !is_listed && self.is_open(&failure, FailureScope::Line) {
                 failures.push(failure);
             }
         }
@@ -68,11 +73,12 @@ impl History {
         failures
     }
 
-    /// Whether an entry ends a program's `failure`. A quorum has the entries of all its servers, but the programs of
-    /// only one, which may have missed that success.
-    fn has_end_of(&self, failure: &LogEntry) -> bool {
+    /// Whether a `failure` in `scope` has not lapsed, and no entry ends it. A quorum has the entries of all its
+    /// servers, but the programs and lines of only one, which may have missed that success.
+    fn is_open(&self, failure: &LogEntry, scope: FailureScope) -> bool {
         let later = self.entries.iter().filter(|entry| entry.at_ms > failure.at_ms);
-        later.filter_map(Success::of).any(|success| success.ends(failure, FailureScope::Program))
+        self.now_ms < failure.at_ms.saturating_add(OUTLASTS_MS)
+            && !later.filter_map(Success::of).any(|success| success.ends(failure, scope))
     }
 }
 

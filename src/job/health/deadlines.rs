@@ -1,7 +1,7 @@
 //! When each job of a key is overdue.
 
 use super::turned_away::BlockingFreeze;
-use super::{Health, host_of};
+use super::{Health, Owing, host_of};
 use crate::claim::metadata;
 use crate::clock::ms;
 use crate::job::schedule::due::Due;
@@ -26,6 +26,8 @@ pub(crate) struct Deadline {
     pub(super) is_postponed: bool,
     /// If the job is overdue, the freeze that has turned its run away.
     pub(crate) freeze: Option<BlockingFreeze>,
+    /// Set if the run is owed although the job's schedule counts its period as skipped.
+    pub(crate) owing: Option<Owing>,
 }
 
 impl Deadline {
@@ -89,12 +91,13 @@ impl Health<'_> {
         let usual = Deadline::new(job.expected(), success_ms.max(settled_ms), due, is_running)?;
         let own_run = self.runs.iter().find(|run| run.line().matches(&line)).or(self.runs.first());
         let holder = if is_running { own_run.and_then(host_of) } else { None };
-        Some(Deadline {
+        let usual = Deadline {
             line: Some(line),
             host: holder.or(job.host().map(Into::into)),
             overdue_at_ms: first_limit_ms.unwrap_or(usual.overdue_at_ms),
             ..usual
-        })
+        };
+        Some(if is_running { usual } else { self.or_owed(usual, job, excused_ms) })
     }
 
     /// When the current holder's job is overdue according to the config file, if the holder states no expectation.

@@ -49,7 +49,7 @@ impl Health<'_> {
         single.filter(|run| Some(run.at_ms) < job.success_ms()).max_by_key(|run| run.at_ms)
     }
 
-    /// When `failure` ends by itself, if another program has succeeded since.
+    /// When `failure` ends by itself, if another command has succeeded since.
     pub(crate) fn end_of(&self, failure: &Failure) -> Option<u64> {
         let of_jobs = self.jobs().filter_map(|(_, job)| job.failure());
         let stays = self.log.totals.failures().into_iter().chain(of_jobs).any(|run| run.id == failure.run.id);

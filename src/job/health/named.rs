@@ -103,17 +103,24 @@ impl Health<'_> {
         self.jobs().filter(|(other, _)| other.name() == line.name()).flat_map(|(_, job)| job.successes().iter())
     }
 
-    /// The program of a `failure` that only other programs' successes have followed. The log adds the successes that
+    /// The command of a `failure` that only other commands' successes have followed. The log adds the successes that
     /// the job lacks.
     fn troubled_program(&self, failure: &Failure) -> Option<TroubledJob> {
         let Failure { run, line, .. } = failure;
         self.end_of(failure)?;
         let program = run.program();
         let stored = self.stored_successes(line).filter(|(it, _)| Some(*it) == program.as_deref());
+        let stored_ms = stored.map(|(_, success)| success.at_ms).max();
 
-        let is_own = |it: &&LogEntry| it.result == Some(RunResult::Succeeded) && it.has_program_of(run);
-        let logged_ms = self.log.entries.iter().rfind(is_own).map(|it| it.at_ms);
-        let success_ms = stored.map(|(_, success)| success.at_ms).max().max(logged_ms);
+        let is_of_program = |it: &&LogEntry| it.result == Some(RunResult::Succeeded) && it.has_program_of(run);
+        let mut logged = self.log.entries.iter().rev().filter(is_of_program);
+        let success_ms = if self.log.totals.failed_lines().any(|it| it.id == run.id) {
+            // `make backup` keeps failing, and the successes of `make` are those of `make prune`.
+            let args = |it: &LogEntry| it.owner().and_then(|owner| owner.args);
+            logged.find(|it| args(it) == args(run)).map(|it| it.at_ms)
+        } else {
+            stored_ms.max(logged.next().map(|it| it.at_ms))
+        };
         Some(TroubledJob { line: line.clone(), success_ms, is_shared: run.limit == Some(Limit::SHARED) })
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::dismissal::RetireTarget;
-use super::{Deadline, Failure, Health, OnceId, Problem, attempts_left, host_of};
+use super::{Deadline, Failure, Health, OnceId, Owing, Problem, attempts_left, host_of};
 use crate::claim::ClaimId;
 use crate::job::schedule::period::is_period;
 use crate::job::{Cause, JobSchedule, KeySet, LogEntry};
@@ -92,6 +92,13 @@ impl Health<'_> {
         let line = deadline.job();
         if self.is_of_missed_period(deadline) {
             return self.missed_id(deadline).map(Remedy::Backfill).into_iter().chain([self.dismissal(&line)]).collect();
+        }
+        match deadline.owing {
+            // A run now would be repeated at that time.
+            Some(Owing::Moved(at_ms)) if at_ms > self.log.now_ms => return vec![self.dismissal(&line)],
+            // The present period is closed, so the job's usual command would be skipped.
+            Some(_) if self.open_id(&line).is_none() => return vec![Remedy::RunAgain, self.dismissal(&line)],
+            _ => {}
         }
         let mut remedies = self.retries(&line);
         remedies.push(self.dismissal(&line));

@@ -1,14 +1,17 @@
 //! What the store keeps of one job under one schedule: when it is due, and how its runs have ended on each host.
 
 mod merge;
+mod owed;
 mod periods;
 
 use serde::{Deserialize, Serialize};
 
 use self::periods::MissedSpan;
+use super::commands::Commands;
 use super::manual::ManualRuns;
+use super::owed::OwedRun;
 use super::successes::{ProgramSuccess, Successes};
-use crate::job::failures::{FailedHosts, FailureScope, Success};
+use crate::job::failures::{FailureScope, Streaks, Success, refused_run};
 use crate::job::identity::Edits;
 use crate::job::schedule::due::Due;
 use crate::job::schedule::expectation::Expectation;
@@ -85,7 +88,11 @@ pub(crate) struct Job {
     gap: Option<MissedSpan>,
     /// The hosts whose last run has failed.
     #[serde(skip_serializing_if = "is_default")]
-    pub(in crate::job) hosts: FailedHosts,
+    pub(in crate::job) hosts: Streaks,
+    #[serde(skip_serializing_if = "is_default")]
+    commands: Commands,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    owed: Option<OwedRun>,
     /// The members of a newer rlock.
     #[serde(flatten)]
     unknown: Unknown,
@@ -110,6 +117,24 @@ impl Job {
 
     pub(crate) fn is_command_of(&self, run: &Run<'_>) -> bool {
         self.has_command(run.owner.cmd.as_ref(), run.owner.args)
+    }
+
+    /// Whether `run` has the job's program, with the arguments that the job has on its host, as in `backup web1`.
+    pub(in crate::job) fn is_command_on_host_of(&self, run: &Run<'_>) -> bool {
+        self.cmd == run.owner.cmd && self.commands.is_line_of_host(run)
+    }
+
+    pub(in crate::job) fn commands(&self) -> &Commands {
+        &self.commands
+    }
+
+    /// Notes the command line of a run that has the job's own name and schedule.
+    pub(super) fn add_command(&mut self, run: &Run<'_>) {
+        self.commands.add(run);
+    }
+
+    pub(super) fn has_other_periods_than(&self, run: &Run<'_>) -> bool {
+        self.once_per.as_ref().zip(OncePer::of(&run.owner)).is_some_and(|(own, other)| !own.has_periods_of(&other))
     }
 
     pub(crate) fn has_command_of(&self, other: &Self) -> bool {
@@ -167,6 +192,10 @@ impl Job {
         self.args = owner.args;
         self.once_per = OncePer::of(owner);
         self.edits.on_present(run);
+        self.follow_owed(run);
+        if let Some(skip) = self.commands.take_lost_skip() {
+            self.failure = Some(skip.to_json());
+        }
         if line.is_scheduled() {
             self.follow_schedule(run);
         }
@@ -222,9 +251,18 @@ impl Job {
 
     /// Removes the failures that the `success` of `run` ends. `is_own` is whether the run counts for this job.
     pub(super) fn end_failures(&mut self, success: &Success<'_>, run: &Run<'_>, is_own: bool) {
-        self.failure.take_if(|failure| success.ends_stored(failure, FailureScope::Job { is_own }));
+        let refused = self.failure().as_ref().and_then(refused_run).and_then(|refused| refused.cmd);
+        let scope = match refused.zip(run.owner.cmd.as_ref()) {
+            Some((refused, own)) if is_own && self.commands.are_one_job([&refused, own], None) => FailureScope::Rollout,
+            _ => FailureScope::Job { is_own },
+        };
+        self.failure.take_if(|failure| success.ends_stored(failure, scope));
+
         if is_own {
-            self.hosts.end(success, &run.host(), self.success_ms);
+            let own = run.host();
+            let ends =
+                |host: &str, failure: &str| success.ends_stored(failure, FailureScope::Host { is_own: host == own });
+            self.hosts.end(&own, self.success_ms, ends);
         }
     }
 
@@ -233,6 +271,7 @@ impl Job {
         let Run { entry, owner, .. } = run;
         if entry.result == Some(RunResult::Succeeded) {
             self.success_ms = Some(entry.at_ms);
+            self.owed = None;
             if let Some((program, longest_ms)) = owner.cmd.as_ref().zip(entry.held_ms) {
                 self.successes.add(program, ProgramSuccess { at_ms: entry.at_ms, longest_ms });
             }
@@ -241,7 +280,7 @@ impl Job {
             self.failure = Some(entry.to_json());
         }
         if run.has_failed_for_host() {
-            self.hosts.add(run, self.success_ms, self.remembered_ms());
+            self.hosts.add(run.host(), entry, self.success_ms, self.remembered_ms());
         }
         self.host.clone_from(&owner.host);
     }

@@ -121,7 +121,7 @@ impl Cause {
             }
             Self::BashSyntax => "its line needs --shell bash",
             Self::UncheckedPipe => "its line has a pipe without pipefail",
-            Self::UnnamedJob => "another program has taken its ID, so it needs a --name",
+            Self::UnnamedJob => "another command has taken its ID, so it needs a --name",
             Self::WrongClock => "a clock is wrong by more than an hour",
             _ => return None,
         })

@@ -34,6 +34,12 @@ pub(crate) enum Ambiguity {
     OtherPeriod(String),
     /// This run has closed the period, since its cron expression is new. The next period begins at this time.
     NotCaughtUp(ZonedDateTime),
+    /// The same, and the run that the job has missed belongs to that time.
+    Moved(ZonedDateTime),
+    /// This run has closed the period, since the store has no record of it.
+    Unrecorded,
+    /// The record that skips the run is a success from before the job had a name.
+    DoneWithoutName,
     /// The job succeeded for this ID under another `--once-per` schedule. That does not count, so the command runs.
     NotCounted(String),
     /// A warning about the options, which applies whether or not the command runs.
@@ -41,17 +47,23 @@ pub(crate) enum Ambiguity {
 }
 
 impl Ambiguity {
-    /// A stable text that identifies this warning across runs.
-    pub(super) fn subject(&self) -> String {
-        match self {
+    /// A stable text that identifies this warning across runs. `None` if only one run can give it, or it is manual.
+    pub(super) fn subject(&self) -> Option<String> {
+        Some(match self {
             Self::OtherProgram(cmd) => format!("program {cmd}"),
             Self::OtherArguments(_) => "arguments".into(),
             Self::Early(_) => "early".into(),
-            Self::OuterAgain => "again".into(),
-            Self::NotCaughtUp(_) => "not caught up".into(),
             Self::NotCounted(id) => format!("not counted {id}"),
             Self::OtherPeriod(text) | Self::Setting(text) => text.clone(),
-        }
+            Self::OuterAgain | Self::NotCaughtUp(_) | Self::Moved(_) | Self::Unrecorded | Self::DoneWithoutName => {
+                return None;
+            }
+        })
+    }
+
+    /// Whether this run has closed its period.
+    pub(crate) fn is_of_closure(&self) -> bool {
+        matches!(self, Self::NotCaughtUp(_) | Self::Moved(_) | Self::Unrecorded)
     }
 }
 

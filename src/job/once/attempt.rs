@@ -13,7 +13,7 @@ mod objections;
 
 use std::collections::HashMap;
 
-pub(crate) use self::objections::{Objection, WallClocks};
+pub(crate) use self::objections::{Objection, Rival, WallClocks};
 use super::ambiguity::is_warning_record;
 use super::edit::FirstRun;
 use super::invocation::Invocation;
@@ -21,6 +21,7 @@ use super::job::{JobNote, StoredId};
 use super::{FORMAT, Once, OnceRecord};
 use crate::claim::ClaimId;
 use crate::clock::ms;
+use crate::job::{LogEntry, Totals};
 
 /// One run's attempt at an ID.
 #[derive(Debug)]
@@ -39,7 +40,12 @@ pub(crate) struct Attempt {
     warnings_found: HashMap<String, OnceRecord>,
     /// False once a request for such a record has failed.
     has_warning_records: bool,
-    has_listed: bool,
+    /// The first key's records, once they are listed.
+    listed: Option<Vec<OnceRecord>>,
+    /// The run, as its log entry will describe it.
+    entry: Option<LogEntry>,
+    /// The first key's totals, once they are read.
+    totals: Option<Totals>,
     first_run: Option<FirstRun>,
     clocks: Option<WallClocks>,
 }
@@ -79,6 +85,8 @@ pub(crate) enum OnceRequest {
     Offer(OnceRecord),
     /// List all records of the key.
     List,
+    /// Read the key's totals.
+    Totals,
     /// Find out whether this record's attempt is still running.
     Probe(OnceRecord),
 }
@@ -88,7 +96,7 @@ impl OnceRequest {
         match self {
             Self::Read(id) => is_warning_record(id),
             Self::Offer(record) => is_warning_record(&record.id),
-            Self::List | Self::Probe(_) => false,
+            Self::List | Self::Totals | Self::Probe(_) => false,
         }
     }
 }
@@ -131,7 +139,9 @@ impl Attempt {
             is_tick: false,
             warnings_found: HashMap::new(),
             has_warning_records: true,
-            has_listed: false,
+            listed: None,
+            entry: None,
+            totals: None,
             first_run: None,
             clocks: None,
         }
@@ -140,6 +150,11 @@ impl Attempt {
     /// Adds the schedule and warnings of `invocation`. `is_tick` is whether a scheduler, not a person, started the run.
     pub(crate) fn on(self, invocation: Invocation, is_tick: bool) -> Self {
         Self { invocation: Some(invocation), is_tick, ..self }
+    }
+
+    /// Lets the attempt find its job in the totals, by the `entry` that describes the run.
+    pub(crate) fn logged_as(self, entry: LogEntry) -> Self {
+        Self { entry: Some(entry), ..self }
     }
 
     /// Sets how the job writes each key, such as `/a/b` or `a/b`, to be stored in that key's `--once` record.
@@ -157,6 +172,16 @@ impl Attempt {
             self.warnings_found.extend(record.clone().map(|found| (id.clone(), found)));
         }
         answers.insert(id, record);
+    }
+
+    /// Handles the reply to [`OnceRequest::Totals`]. Totals that cannot be read count as empty.
+    pub(crate) fn on_totals(&mut self, totals: Totals) {
+        self.totals = Some(totals);
+        self.judge_late_run();
+    }
+
+    fn needs_totals(&self) -> bool {
+        self.entry.is_some() && self.totals.is_none()
     }
 
     pub(crate) fn on_presence(&mut self, claim: ClaimId, presence: Presence) {
@@ -257,7 +282,7 @@ impl Attempt {
         }
         let (index, record) = self.records().min_by_key(|(_, record)| (self.is_done(record), record.attempts))?;
         let is_used_up = self.once.attempts.is_some_and(|most| record.attempts >= most);
-        let skip = || self.check_program(index, record).unwrap_or_else(|| Step::Refuse(index, record.clone()));
+        let skip = || self.check_command(index, record).unwrap_or_else(|| Step::Refuse(index, record.clone()));
         (self.is_done(record) || is_used_up).then(skip)
     }
 
@@ -345,7 +370,9 @@ impl Attempt {
     /// Returns the next record to write after the command has succeeded, with its key's index; `None` once all are
     /// written.
     pub(crate) fn success(&self) -> Option<(usize, OnceRecord)> {
-        let (index, started) = self.started().find(|(_, record)| !record.done)?;
+        let Some((index, started)) = self.started().find(|(_, record)| !record.done) else {
+            return self.former_success();
+        };
         Some((index, OnceRecord { done: true, at_ms: 0, ..started.clone() }))
     }
 

@@ -3,12 +3,13 @@
 //! A schedule is *new* if the job has no record under it, or has none for its previous period and has succeeded under
 //! another in a period that this one has missed. An edited line of a crontab looks the same as a second line, so its
 //! run starts, whatever another schedule has done. But as under cron, a new expression does not catch up a time before
-//! it was installed.
+//! it was installed, unless `catch_up.rs` finds that work owed.
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 
 use super::OnceRecord;
+use super::catch_up::FormerPeriod;
 use super::job::{JobMatch, JobNote, StoredId};
 use crate::job::schedule::cron::ON_TIME;
 use crate::job::schedule::period::{Interval, Period, is_period};
@@ -27,7 +28,15 @@ pub(crate) struct Cadence {
 pub(super) enum FirstRun {
     /// The scheduled time is long past, so the run closes the period instead of starting.
     Late,
-    /// The same, but this record of the old schedule shows that the job has failed, and has used up its attempts.
+    /// The same, and the run that the job has missed belongs to the next scheduled time.
+    Moved,
+    /// The same, but the store has no record at all, so the period stays owed.
+    Unrecorded,
+    /// The scheduled time is long past, but its work is owed, so the run starts.
+    CatchesUp(Option<FormerPeriod>),
+    /// This record shows that the job has done the period before it got its name.
+    DoneWithoutName(Box<OnceRecord>),
+    /// The scheduled time is long past. This record of the old schedule shows that the job has used up its attempts.
     UsedUp(Box<OnceRecord>),
     /// The run starts, although the job has succeeded for this ID of another schedule, whose period is not over.
     Repeats(String),
@@ -37,6 +46,14 @@ impl Cadence {
     /// Finds the period that contains `now`; `None` beyond the calendar's range.
     pub(crate) fn new(period: Period, zone: TimeZone, now: Timestamp) -> Option<Self> {
         Some(Self { present: period.at(now, &zone)?, period, zone, now })
+    }
+
+    pub(super) fn present(&self) -> &Interval {
+        &self.present
+    }
+
+    pub(super) fn now_ms(&self) -> u64 {
+        self.now.as_millisecond().try_into().unwrap_or_default()
     }
 
     pub(super) fn ends_ms(&self) -> Option<u64> {
@@ -71,6 +88,11 @@ impl Cadence {
         let periods = records.iter().filter(has_keys).filter(|record| is_period(period_id(record)));
         let (own, others): (Vec<_>, Vec<_>) = periods.partition(|record| has_name(record) && self.has_written(record));
 
+        let is_first_period = name.is_some() && own.is_empty() && !others.iter().any(|record| has_name(record));
+        if is_first_period && let Some(success) = self.unnamed_success(&others, note) {
+            return Some(FirstRun::DoneWithoutName(success.clone().into()));
+        }
+
         // The job's starts under another schedule or name.
         let is_namesake = |record: &OnceRecord| has_name(record) && note.match_record(record) == JobMatch::Same;
         let starts = others.into_iter().filter(|it| !it.is_closed() && (is_namesake(it) || note.has_command_of(it)));
@@ -95,6 +117,20 @@ impl Cadence {
         };
         let is_used_up = self.is_current(failure) && most_attempts.is_some_and(|most| failure.attempts >= most);
         is_used_up.then(|| FirstRun::UsedUp(failure.clone().into()))
+    }
+
+    /// The success of the present period among `records`, if it is that of the `note`'s command line without a name.
+    fn unnamed_success<'a>(&self, records: &[&'a OnceRecord], note: &JobNote) -> Option<&'a OnceRecord> {
+        let unnamed = || records.iter().copied().filter(|it| StoredId::parse(&it.id).name.is_none() && !it.is_closed());
+        let success = unnamed().find(|it| it.done && period_id(it) == self.present.id)?;
+        if note.has_command_of(success) {
+            return Some(success);
+        }
+        // A manual run or a mark stands in for the line that the schedule has started last.
+        let is_scheduled =
+            |it: &OnceRecord| it.job.as_ref().is_some_and(|job| job.begins_ms.is_some() && !job.is_mark());
+        let last = unnamed().rfind(|it| is_scheduled(it) && self.has_written(it))?;
+        (!is_scheduled(success) && note.has_command_of(last)).then_some(success)
     }
 
     /// When the next period begins.

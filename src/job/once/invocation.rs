@@ -8,6 +8,7 @@ use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 use super::ambiguity::Ambiguity;
 use super::edit::Cadence;
 use super::job::{JobNote, checksum};
+use super::words::fixed_words;
 use crate::job::schedule::period::Interval;
 
 /// Common `date` formats for timestamps in a command line. Each format is listed before any format that is a part of
@@ -24,12 +25,16 @@ pub(crate) struct Invocation {
     /// The schedule of `--once-per`; `None` with `--once`.
     pub(crate) cadence: Option<Cadence>,
     pub(crate) ambiguities: Vec<Ambiguity>,
+    /// The directory that `TMPDIR` names.
+    pub(crate) temp_dir: String,
 }
 
 impl JobNote {
-    /// Adds the end of the run's period, its schedule, and the checksum of its command line `args` without timestamps.
+    /// Adds the end of the run's period, its schedule, and the checksums of the lasting parts of its command line `args`.
     pub(crate) fn on(self, invocation: &Invocation, args: &[&[u8]]) -> Self {
+        let words = || checksum(fixed_words(args, &invocation.temp_dir).iter().map(String::as_bytes));
         Self {
+            words: invocation.cadence.is_none().then(words),
             timeless: invocation.timeless(args),
             ends_ms: invocation.cadence.as_ref().and_then(Cadence::ends_ms),
             schedule: invocation.cadence.as_ref().and_then(Cadence::checksum),

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{LONGEST_ID, OnceRecord};
 use crate::claim::ClaimId;
+use crate::job::{CommandLine, is_default};
 use crate::key::Key;
 use crate::text::{cut, shown};
 
@@ -89,6 +90,12 @@ pub struct JobNote {
     /// The `--attempts` of the run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) most_attempts: Option<u32>,
+    /// With `--once`, a checksum of the arguments that a retry would leave as they are.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) words: Option<u16>,
+    /// Whether the closed period stays owed, since the store had no record of it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) owed: bool,
 }
 
 /// Whether a record belongs to the same job as a run.
@@ -117,6 +124,8 @@ impl JobNote {
             schedule: None,
             spelling: None,
             most_attempts: None,
+            words: None,
+            owed: false,
         }
     }
 
@@ -141,10 +150,15 @@ impl JobNote {
         })
     }
 
-    /// The job that wrote `record`, if that has no name and runs another program.
-    pub(super) fn other_program<'a>(&self, record: &'a OnceRecord) -> Option<&'a Self> {
-        let other = record.job.as_ref().filter(|other| !self.is_mark() && !other.is_mark())?;
-        (self.match_record(record) == JobMatch::Other && other.args != self.args).then_some(other)
+    /// The job that has done `record`, if that has no name and another command line.
+    pub(super) fn other_command<'a>(&self, record: &'a OnceRecord) -> Option<&'a Self> {
+        let other = record.job.as_ref().filter(|other| record.done && !self.is_mark() && !other.is_mark())?;
+        (self.match_record(record) != JobMatch::Same && other.args != self.args).then_some(other)
+    }
+
+    /// The program and the checksum, as the log has them.
+    pub(super) fn command_line(&self) -> CommandLine {
+        CommandLine(self.cmd.clone(), self.timeless.unwrap_or(self.args).into())
     }
 
     /// Whether the command only marks an ID as done.

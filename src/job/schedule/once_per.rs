@@ -78,6 +78,11 @@ impl OncePer {
         self.at(Interval::named(id, &self.zone()?)?.start_ms()).filter(|period| period.id == id)
     }
 
+    /// Whether both have the same period, whatever their time zones.
+    pub(crate) fn has_periods_of(&self, other: &Self) -> bool {
+        self.rule.split(' ').skip(1).eq(other.rule.split(' ').skip(1))
+    }
+
     pub(crate) fn is_cron(&self) -> bool {
         matches!(self.period(), Some(Period::Cron(_)))
     }

@@ -18,6 +18,8 @@ const USUAL_LIMIT: Duration = Duration::from_secs(3600);
 const EARLY_MS: u64 = 5000;
 /// The length of the day on which summer time begins.
 pub(crate) const SHORTEST_DAY_MS: u64 = 23 * 3_600_000;
+/// The length of the day on which it ends.
+pub(crate) const LONGEST_DAY_MS: u64 = 25 * 3_600_000;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Timetable {

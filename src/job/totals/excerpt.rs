@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Totals;
 use crate::claim::Owner;
-use crate::job::failures::FailedPrograms;
+use crate::job::failures::{FailedLines, FailedPrograms};
 use crate::job::{Configured, Failure, Health, History, JobSchedule, Jobs, LogEntry, RunResult, is_default};
 
 /// The failures and the jobs of a key. It has nothing that only the store's readers may see.
@@ -18,6 +18,8 @@ pub(crate) struct Excerpt {
     #[serde(skip_serializing_if = "is_default")]
     programs: FailedPrograms,
     #[serde(skip_serializing_if = "is_default")]
+    lines: FailedLines,
+    #[serde(skip_serializing_if = "is_default")]
     jobs: Jobs,
 }
 
@@ -29,7 +31,7 @@ impl Excerpt {
         if entry.result == Some(RunResult::Succeeded) && !entry.is_reader() {
             forget_vanished(&mut totals.jobs, entry.at_ms);
         }
-        *self = Self { failures: totals.failures(), programs: totals.programs, jobs: totals.jobs };
+        *self = Self { failures: totals.failures(), programs: totals.programs, lines: totals.lines, jobs: totals.jobs };
     }
 
     /// Applies a `skip` that has found its ID done since `done_ms`, perhaps by another host. It counts as that
@@ -58,6 +60,7 @@ impl Excerpt {
         self.failures.extend(other.failures);
         self.failures.sort_by_key(|failure| failure.at_ms);
         self.programs.extend(other.programs);
+        self.lines.extend(other.lines);
         self.jobs = std::mem::take(&mut self.jobs).with_imported(&other.jobs);
     }
 
@@ -73,6 +76,7 @@ impl Excerpt {
         let mut part = self.clone();
         part.failures.retain(is_of_wanted);
         part.programs.retain(is_of_wanted);
+        part.lines.retain(is_of_wanted);
         part.jobs.retain(is_wanted);
         part
     }
@@ -103,7 +107,8 @@ impl Excerpt {
 
     fn totals(&self) -> Totals {
         // Another host may be the key's writer, so the success of a reader is never the key's.
-        let mut totals = Totals { has_writer: true, programs: self.programs.clone(), ..Totals::default() };
+        let (programs, lines) = (self.programs.clone(), self.lines.clone());
+        let mut totals = Totals { has_writer: true, programs, lines, ..Totals::default() };
         totals.set_failures(&self.failures);
         totals.set_jobs(self.jobs.clone());
         totals
@@ -160,5 +165,5 @@ fn public_part(entry: &LogEntry) -> LogEntry {
         code: entry.code,
         ..LogEntry::default()
     };
-    public.with_cause(entry.cause()).with_marked(&entry.marked())
+    public.with_cause(entry.cause()).with_marked(&entry.marked()).with_same_program(entry.has_same_program())
 }

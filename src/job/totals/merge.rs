@@ -51,6 +51,7 @@ impl Totals {
         if other.last_run_ms > self.last_run_ms {
             self.recent.clone_from(&other.recent);
             self.programs.clone_from(&other.programs);
+            self.lines.clone_from(&other.lines);
         }
     }
 

@@ -56,7 +56,7 @@ impl LogEntry {
 /// The parts of the totals that can raise an alarm.
 #[derive(Default, PartialEq, Eq)]
 pub(crate) struct Watched {
-    /// The claims of the key's open failures, and of those of its programs.
+    /// The claims of the key's open failures, and of those of its programs and lines.
     failures: Vec<Option<ClaimId>>,
     /// The key's own expectation, or its retirement.
     expected: Option<Expectation>,
@@ -93,6 +93,7 @@ impl Totals {
     pub(crate) fn watched(&self) -> Watched {
         let mut watched = Watched::default();
         watched.failures.extend(self.failures().into_iter().chain(self.failed_programs()).map(|run| run.id));
+        watched.failures.extend(self.failed_lines().map(|run| run.id));
         if self.expected.retired || self.expected.every_ms > 0 {
             watched.expected = Some(self.expected);
         }

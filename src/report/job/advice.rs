@@ -7,7 +7,7 @@ use crate::claim::Owner;
 use crate::job::once::job::{MARK, StoredId};
 use crate::job::schedule::period::{Interval, brief, is_period};
 use crate::job::{
-    Configured, Deadline, Failure, Health, History, JobSchedule, KeySet, OnceId, Problem, Remedy, RetireTarget,
+    Configured, Deadline, Failure, Health, History, JobSchedule, KeySet, OnceId, Owing, Problem, Remedy, RetireTarget,
     attempts_left,
 };
 use crate::report::ticked;
@@ -62,7 +62,14 @@ impl Adviser<'_> {
                     Some(next_ms) => format!("the run of {} is overdue", self.time(&job, next_ms)),
                     None => format!("the job is expected every {}, and is overdue", short_ms(deadline.every_ms)),
                 };
-                detail::named(&job, &text)
+                let why = match deadline.owing {
+                    Some(Owing::Unrecorded) => {
+                        "; it was skipped, since the store has no record of whether it ran".into()
+                    }
+                    Some(Owing::Moved(at_ms)) => format!("; the edited schedule has it at {}", self.time(&job, at_ms)),
+                    None => String::new(),
+                };
+                detail::named(&job, &(text + &why))
             }
             _ => detail::short_cause(problem, self.log),
         };

@@ -125,7 +125,7 @@ pub(super) fn remarks(
     let failures = failures.filter(|failure| !failure.run.is_emptying());
     if let Some((end_ms, program)) = failures.filter_map(|it| health.end_of(it).zip(it.run.program())).max() {
         let (program, end) = (shown(&program, MOST_SHOWN), minute(end_ms));
-        remarks.push(format!("another program has succeeded since, so the failure of {program} ends at {end}"));
+        remarks.push(format!("another command has succeeded since, so the failure of {program} ends at {end}"));
     } else if matches!(state, JobState::Failing | JobState::Overdue) && health.has_stray_success() {
         let unnamed = "its command line or the ID of its period";
         remarks.push(format!("a manual run counts only with the job's --name or, if it has none, {unnamed}"));

@@ -3,7 +3,7 @@
 use super::Level;
 use crate::job::once::OnceRecord;
 use crate::job::once::ambiguity::Ambiguity;
-use crate::job::once::attempt::{Objection, WallClocks};
+use crate::job::once::attempt::{Objection, Rival, WallClocks};
 use crate::job::once::job::{LONGEST_NAME, StoredId};
 use crate::key::Key;
 use crate::report::job::{key_options, options_of};
@@ -118,6 +118,16 @@ impl Ambiguity {
                  start its usual command with --again)",
                 next.strftime("%F %R %Z")
             ),
+            Self::Moved(next) => format!(
+                "the run that the job has missed belongs to the next time of its edited schedule, so it runs at {}",
+                next.strftime("%F %R %Z")
+            ),
+            Self::Unrecorded => "the store has no record of whether it ran, so the job is overdue (if it has not run, \
+                                 start its usual command with --again)"
+                .into(),
+            Self::DoneWithoutName => {
+                "that was before the job had a --name (if this is a different job, pass --again this once)".into()
+            }
             Self::NotCounted(id) => format!(
                 "under a new schedule; it last succeeded for {} of another schedule (if you have edited the schedule, \
                  change nothing; if these are two jobs, give each its own --name; see: man rlock-once, Naming a job)",
@@ -135,24 +145,24 @@ impl Ambiguity {
 
 impl Objection {
     fn text(&self, keys: &[Key]) -> String {
-        let program = |record: &OnceRecord| shown(record.job.as_ref().map_or("", |job| &job.cmd), LONGEST_NAME);
         let advice = "not run; correct the wrong clock, or pass --again to run it anyway";
         match self {
-            Self::OtherProgram(record) => {
+            Self::TakenId(rival @ Rival { record, .. }) => {
                 let keys = key_options(&keys.iter().map(Key::as_str).collect::<Vec<_>>());
                 let run = format!("run {keys} {}", options_of(None, StoredId::parse(&record.id).id));
                 format!(
-                    "{}, but by `{}`; not run; if this is a different job, pass --name NAME, and if it is the same, \
+                    "{}, but by {}; not run; if this is a different job, pass --name NAME, and if it is the same, \
                      mark the ID with: {} --again -- true",
                     state(record),
-                    program(record),
+                    rival.text(),
                     suggestion::command(&run, &[])
                 )
             }
-            Self::OtherLine(record) => format!(
-                "`{}` has again taken the period {} from this job, so they are two jobs; not run; pass --name NAME",
-                program(record),
-                ticked(&record.id)
+            Self::TakenPeriod(rival) => format!(
+                "{} has again taken the period {} from this job; not run; if they are two jobs, pass --name NAME, and \
+                 if they are one job, it needs the same name on every host (see: man rlock-once, Naming a job)",
+                rival.text(),
+                ticked(&rival.record.id)
             ),
             Self::OtherPeriod(WallClocks { host_ms, store_ms }) => format!(
                 "this host's clock says {}, but the store's says {}, which is in another period; {advice}",
@@ -163,6 +173,13 @@ impl Objection {
                 format!("{}, but it is only {} now; {advice}", state(record), instant(*store_ms))
             }
         }
+    }
+}
+
+impl Rival {
+    fn text(&self) -> String {
+        let program = shown(self.record.job.as_ref().map_or("", |job| &job.cmd), LONGEST_NAME);
+        format!("`{program}`{}", if self.has_same_program { " with another command line" } else { "" })
     }
 }
 

@@ -8,9 +8,9 @@ use super::EventLoop;
 use super::extension::Extension;
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
-use crate::job::Cause;
 use crate::job::once::ambiguity::Ambiguity;
 use crate::job::once::attempt::{Attempt, OnceRequest};
+use crate::job::{Cause, LogEntry};
 use crate::lock::claimant::PrecheckResult;
 use crate::lock::inherited;
 use crate::lock::query::{Answer, Query};
@@ -30,8 +30,11 @@ pub(in crate::run) fn config(context: &RunContext<'_>) -> AdmissionConfig {
         let mut invocation = once.invocation.clone();
         invocation.ambiguities.extend(env::var_os(inherited::AGAIN).map(|_| Ambiguity::OuterAgain));
         let is_tick = (invocation.cadence.is_some() || run.is_skip()) && !by_hand::is_watched(context);
+        let metadata = context.metadata(StoreLevel::Configured);
+        let entry = LogEntry { at_ms: run.launched_ms, limit: Some(run.limit), metadata, ..LogEntry::default() };
         Attempt::new(&once.work, run.once_name.as_deref(), context.job_note(once), host, claims)
             .spelled(run.keys.iter().map(|key| run.spellings.get(key).map(ToString::to_string)))
+            .logged_as(entry)
             .on(invocation, is_tick)
     };
 
@@ -154,7 +157,7 @@ impl EventLoop<'_, '_> {
                 self.end_unstarted(exit);
             }
             AdmissionAction::Object(index, objection) => {
-                self.reporter.not_admitted(&run.keys[index], &OnceNotice::Objected(&objection, &run.keys));
+                self.reporter.objected(&run.keys, index, &objection);
                 let exit = self.context.on_objection(&objection);
                 self.end_unstarted(exit);
             }

@@ -7,6 +7,7 @@ use super::Reporter;
 use crate::ci;
 use crate::job::once::OnceRecord;
 use crate::job::once::ambiguity::Ambiguity;
+use crate::job::once::attempt::Objection;
 use crate::key::Key;
 use crate::lock::claimant::PrecheckResult;
 use crate::lock::member::MemberId;
@@ -54,6 +55,12 @@ impl Reporter {
         self.explain_with(&Notice::Once(key.as_str(), notice));
     }
 
+    /// Reports that `--once` fails the run, for its key at `index`.
+    pub(in crate::run) fn objected(&mut self, keys: &[Key], index: usize, objection: &Objection) {
+        self.has_same_program = objection.has_same_program();
+        self.not_admitted(&keys[index], &OnceNotice::Objected(objection, keys));
+    }
+
     /// Reports a skip because `record` shows that the ID is done, or has no attempts left.
     pub(in crate::run) fn refused(
         &mut self,
@@ -63,7 +70,8 @@ impl Reporter {
         ambiguities: &[Ambiguity],
     ) {
         let run = context.run;
-        let is_new_schedule = ambiguities.iter().any(|it| matches!(it, Ambiguity::NotCaughtUp(_)));
+        let is_new_schedule = ambiguities.iter().any(Ambiguity::is_of_closure);
+        self.is_owed = record.is_owed();
         let mut ambiguities = self.warn_of_settings(ambiguities);
         // This replaces the other ambiguities. It is said at every skip, since each may drop different work.
         if run.once.as_ref().is_some_and(|once| Slip::in_id(&once.work.id).is_some()) {

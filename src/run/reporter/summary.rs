@@ -41,6 +41,8 @@ impl Reporter {
         entry
             .with_attempts_left(most_attempts.zip(self.report.attempt).map(|(most, used)| most.saturating_sub(used)))
             .with_marked(if self.report.recorded == Some(true) { &self.marked } else { &[] })
+            .with_owed(self.is_owed)
+            .with_same_program(self.has_same_program)
             .with_stopped_work(self.stopped_work.clone())
             .with_stderr(context.stderr.as_deref())
             .with_killed_late_ms(self.report.killed_late_ms)

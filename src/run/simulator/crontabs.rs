@@ -57,7 +57,8 @@ impl World {
         let interval = period.at(now, &TimeZone::UTC).unwrap();
         let once = Once { keep: period.kept_for(&interval), id: interval.id, attempts: None, again: false };
         let cadence = Cadence::new(period, TimeZone::UTC, now);
-        let invocation = Invocation { now, zone: TimeZone::UTC, cadence, ambiguities: Vec::new() };
+        let invocation =
+            Invocation { now, zone: TimeZone::UTC, cadence, ambiguities: Vec::new(), temp_dir: String::new() };
         let program = if self.bug == Some(Bug::OneProgramForAll) { "save" } else { tick.program };
         let note = JobNote::new(&[Key::parse("a").unwrap()], program, &[program.as_bytes()], None).on(&invocation, &[]);
         let mut attempt = Attempt::new(&once, None, note, String::new(), [(claim, None)].into_iter());
@@ -84,7 +85,9 @@ impl World {
                 let is_seen = self.bug != Some(Bug::OtherSchedulesUnseen);
                 attempt.on_list(is_seen.then(|| self.records.values().cloned().collect()));
             }
-            OnceRequest::Probe(_) => unreachable!("attempts have no limit"),
+            OnceRequest::Probe(_) | OnceRequest::Totals => {
+                unreachable!("attempts have no limit, and nothing is logged")
+            }
         }
     }
 

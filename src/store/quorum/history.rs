@@ -27,6 +27,16 @@ impl Quorum {
         let of_key = |at| servers.iter().filter_map(|(_, all)| all.as_ref().ok()?.get(at)).collect::<Vec<_>>();
         Ok((0..keys.len()).map(|at| merge(&of_key(at), servers.len(), newest)).collect())
     }
+
+    /// Reads the totals of `key` from every server that answers, and merges them.
+    pub(super) fn read_totals(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Totals> {
+        let key = key.clone();
+        let servers = self.pool()?.query_all(deadline, move |store, deadline| {
+            Ok(History { totals: store.totals(&key, deadline)?, ..History::default() })
+        })?;
+        let logs: Vec<_> = servers.iter().filter_map(|(_, log)| log.as_ref().ok()).collect();
+        Ok(merge(&logs, servers.len(), 0).totals)
+    }
 }
 
 /// The `newest` entries of the `logs` that were read from a quorum of `servers`, on the clock of the first.

@@ -56,6 +56,18 @@ pub(super) fn history(
     Ok(all)
 }
 
+/// Reads the totals of `key` alone. That needs only the rights of a run, since it is a script with one GET.
+pub(super) fn read_totals(store: &mut Client, key: &Key, deadline: BootInstant) -> StoreResult<Totals> {
+    let [_, totals, ..] = LOG_KEYS.map(|name| side_key(key, name));
+    store.request((Purpose::Change, Some(key)), deadline, |connection| {
+        match read(connection, ReadMode::Script, &[(key, vec![cmd("GET").arg(&totals).clone()])])?.as_slice() {
+            [Value::ServerError(err)] => Err(err.clone().into()),
+            [stored] => Ok(self::totals(stored, &Value::Nil)),
+            _ => Err(malformed()),
+        }
+    })
+}
+
 fn exchange(connection: &mut Connection, mode: ReadMode, keys: &[Key], most: usize) -> RedisResult<Vec<History>> {
     let reads = |key| {
         let [open, totals, log, minor, failed] = LOG_KEYS.map(|name| side_key(key, name));

@@ -4,7 +4,7 @@ use std::cmp::{Reverse, max_by_key};
 
 use super::{Job, MissedSpan};
 use crate::job::Unknown;
-use crate::job::failures::{FailedHosts, FailureScope, Success, SuccessKind};
+use crate::job::failures::{FailureScope, Streaks, Success, SuccessKind};
 use crate::job::jobs::manual::ManualRuns;
 
 impl Job {
@@ -97,7 +97,7 @@ impl Job {
     }
 
     /// The failed hosts that remain after a merge with `other`.
-    fn hosts_beside(&self, other: &Self) -> FailedHosts {
+    fn hosts_beside(&self, other: &Self) -> Streaks {
         self.hosts.clone().after_imported_success(self.success_ms, other.success_ms, other.host())
     }
 

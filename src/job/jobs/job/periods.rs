@@ -9,7 +9,7 @@ use super::Job;
 use crate::job::schedule::due::Due;
 use crate::job::schedule::period::Interval;
 use crate::job::schedule::timetable::SHORTEST_DAY_MS;
-use crate::job::{KeySet, Run};
+use crate::job::{KeySet, OncePer, Run};
 
 /// How many periods are searched for the first that no manual run has done.
 const MOST_SEARCHED: usize = 10;
@@ -67,13 +67,18 @@ impl Job {
         self.gaps().next().is_some()
     }
 
+    /// The last period that is known to be done, unless that is of another schedule than `once_per`.
+    pub(super) fn last_done_period(&self, once_per: &OncePer) -> Option<Interval> {
+        once_per.named(self.done.as_ref()?)
+    }
+
     /// The periods that runs with `--once` have done, and when.
     fn manual_periods(&self) -> impl Iterator<Item = (Interval, u64)> {
         self.manual.ids().filter_map(|(id, at_ms)| Some((self.once_per.as_ref()?.named(id)?, at_ms)))
     }
 
     /// The last of these periods, apart from those that were done in advance.
-    fn last_manual_period(&self) -> Option<(Interval, u64)> {
+    pub(super) fn last_manual_period(&self) -> Option<(Interval, u64)> {
         let begun = self.manual_periods().filter(|(period, at_ms)| period.start_ms() <= *at_ms);
         begun.max_by_key(|(period, _)| period.start_ms())
     }

@@ -51,6 +51,9 @@ impl Attempt {
             (Some(_), Some(FirstRun::Late | FirstRun::UsedUp(_))) => {
                 self.cadence().map(|cadence| Ambiguity::NotCaughtUp(cadence.next()))
             }
+            (Some(_), Some(FirstRun::Moved)) => self.cadence().map(|cadence| Ambiguity::Moved(cadence.next())),
+            (Some(_), Some(FirstRun::Unrecorded)) => Some(Ambiguity::Unrecorded),
+            (Some(_), Some(FirstRun::DoneWithoutName(_))) => Some(Ambiguity::DoneWithoutName),
             _ => None,
         };
         let of_records = [refused.and_then(|record| self.note.ambiguity(record)), of_schedule];
@@ -62,14 +65,13 @@ impl Attempt {
     /// The record that suppresses repeats of `ambiguity`; `None` if it is always printed, as for the manual `--again`.
     /// All periods of `--once-per` share a record, but each ID of `--once` has its own.
     fn warning_record(&self, ambiguity: &Ambiguity) -> Option<WarningRecord> {
-        let is_single = matches!(ambiguity, Ambiguity::OuterAgain | Ambiguity::NotCaughtUp(_));
-        if !self.is_tick || !self.has_warning_records || is_single {
+        if !self.is_tick || !self.has_warning_records {
             return None;
         }
         let invocation = self.invocation.as_ref()?;
         let StoredId { id, name, .. } = StoredId::parse(&self.once.id);
         let id = if invocation.cadence.is_some() { "" } else { id };
-        let words = [&self.note.keys, name.unwrap_or_default(), id, &self.note.cmd, &ambiguity.subject()];
+        let words = [&self.note.keys, name.unwrap_or_default(), id, &self.note.cmd, &ambiguity.subject()?];
         Some(WarningRecord::new(&words, self.keys[0].claim, &self.host, invocation.now_ms(), self.once.keep))
     }
 }

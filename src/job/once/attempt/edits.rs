@@ -1,9 +1,10 @@
-//! Finds out whether the job's schedule is new, and closes a period that it must not catch up.
+//! Finds out whether the job's schedule or name is new, and records a period that the run must not start.
 //!
 //! A schedule without a record of this period or the previous one may be new, so it lists the records of the first key.
 //! A closed period gets a record under its own ID, so that later runs find it with one read.
 
 use super::{Attempt, KeyState, OnceRequest, Step};
+use crate::job::once::catch_up::{FormerPeriod, LateRun};
 use crate::job::once::edit::{Cadence, FirstRun};
 use crate::job::once::job::{JobNote, StoredId};
 use crate::job::once::{self, OnceRecord};
@@ -18,10 +19,19 @@ impl Attempt {
 
     /// Handles the store's reply to [`OnceRequest::List`], which is `None` if the login may not list records.
     pub(crate) fn on_list(&mut self, records: Option<Vec<OnceRecord>>) {
+        let records = records.filter(|records| !self.was_refused_without_name(records)).map(once::current);
         let job = (&self.note, StoredId::parse(&self.once.id).name);
-        let records = records.filter(|records| !self.is_refused_without_name(records));
-        self.first_run = self.cadence().and_then(|it| it.first_run(&once::current(records?), job, self.once.attempts));
-        self.has_listed = true;
+        self.first_run = self.cadence().and_then(|it| it.first_run(records.as_ref()?, job, self.once.attempts));
+        self.listed = Some(records.unwrap_or_default());
+    }
+
+    /// Decides anew what a late run does, now that the key's totals are known.
+    pub(super) fn judge_late_run(&mut self) {
+        if let (Some(FirstRun::Late), Some(cadence), Some(entry), Some(records), Some(totals)) =
+            (&self.first_run, self.cadence(), &self.entry, &self.listed, &self.totals)
+        {
+            self.first_run = Some(LateRun { cadence, note: &self.note, entry, records, totals }.judge());
+        }
     }
 
     /// Whether `record` keeps this run from starting. A later run may have closed the period while a run that was on
@@ -36,17 +46,24 @@ impl Attempt {
         if let Some(request) = self.list_if_new(self.cadence()?) {
             return Some(Step::Send(0, request));
         }
+        if self.first_run == Some(FirstRun::Late) && self.needs_totals() {
+            return Some(Step::Send(0, OnceRequest::Totals));
+        }
+
         let index = self.keys.iter().position(|key| self.record_on(key).is_none())?;
         let key = &self.keys[index];
+        let copy = |other: &OnceRecord| {
+            let OnceRecord { done, attempts, claim, host, at_ms, .. } = other.clone();
+            OnceRecord { done, attempts, claim, host, at_ms, ..self.record(key) }
+        };
         let is_partly_closed = self.records().any(|(_, record)| record.is_closed() && self.is_done(record));
         let record = match &self.first_run {
-            Some(FirstRun::UsedUp(failure)) if is_locked => {
-                let OnceRecord { attempts, claim, host, at_ms, .. } = (**failure).clone();
-                OnceRecord { attempts, claim, host, at_ms, ..self.record(key) }
-            }
-            first_run if is_partly_closed || *first_run == Some(FirstRun::Late) => {
+            Some(FirstRun::UsedUp(failure)) if is_locked => copy(failure),
+            Some(FirstRun::DoneWithoutName(success)) => copy(success),
+            Some(FirstRun::Late | FirstRun::Moved | FirstRun::Unrecorded) => {
                 OnceRecord { done: true, ..self.record(key) }
             }
+            _ if is_partly_closed => OnceRecord { done: true, ..self.record(key) },
             _ => return None,
         };
         Some(Step::Send(index, OnceRequest::Offer(self.placed(record, key))))
@@ -55,7 +72,7 @@ impl Attempt {
     /// Requests all records of the key if the job's `--once-per` schedule may have changed. There may be 1,100, so it
     /// first looks for the previous period's record, which would rule that out.
     fn list_if_new(&self, cadence: &Cadence) -> Option<OnceRequest> {
-        if self.has_listed || self.records().next().is_some() {
+        if self.listed.is_some() || self.records().next().is_some() {
             return None;
         }
         let id = StoredId { id: &cadence.previous()?.id, ..StoredId::parse(&self.once.id) }.to_string();
@@ -69,6 +86,23 @@ impl Attempt {
     /// Makes `record` this job's, under an ID that no job with other keys has taken.
     fn placed(&self, record: OnceRecord, key: &KeyState) -> OnceRecord {
         let id = if key.record(&self.once.id).is_some() { self.separate_id(&self.note) } else { record.id.clone() };
-        OnceRecord { id, job: Some(JobNote { spelling: key.spelling.clone(), ..self.note.clone() }), ..record }
+        let owed = self.first_run == Some(FirstRun::Unrecorded);
+        OnceRecord { id, job: Some(JobNote { spelling: key.spelling.clone(), owed, ..self.note.clone() }), ..record }
+    }
+
+    /// After a catch-up has succeeded, returns the next record that marks the period of the job's former line as done,
+    /// with its key's index.
+    pub(super) fn former_success(&self) -> Option<(usize, OnceRecord)> {
+        let Some(FirstRun::CatchesUp(Some(FormerPeriod { stored_id, period }))) = &self.first_run else { return None };
+        if self.is_overtaken() {
+            return None;
+        }
+        let (index, key) = self.keys.iter().enumerate().find(|(_, key)| key.record(stored_id).is_none())?;
+
+        let (begins_ms, ends_ms) = (Some(period.start_ms()), Some(period.end_ms()));
+        let job = JobNote { begins_ms, ends_ms, schedule: None, spelling: key.spelling.clone(), ..self.note.clone() };
+        // Date it back, so that the run's own record stays the job's latest.
+        let (id, at_ms) = (stored_id.clone(), period.start_ms());
+        Some((index, OnceRecord { id, done: true, attempts: 1, at_ms, job: Some(job), ..self.record(key) }))
     }
 }

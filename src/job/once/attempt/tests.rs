@@ -34,7 +34,9 @@ impl Store {
                 }
                 stored.id.clone()
             }
-            OnceRequest::Probe(_) | OnceRequest::List => unreachable!("nothing is adopted, and there is no schedule"),
+            OnceRequest::Probe(_) | OnceRequest::List | OnceRequest::Totals => {
+                unreachable!("nothing is adopted, and there is no schedule")
+            }
         };
         run.1.on_record(index, id.clone(), self.0.get(&(run.0[index], id)).cloned());
     }

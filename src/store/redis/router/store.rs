@@ -7,14 +7,14 @@ use super::{Router, Trust};
 use crate::claim::{ClaimId, Op};
 use crate::clock::{self, BootInstant};
 use crate::job::once::OnceRecord;
-use crate::job::{History, LogEntry};
+use crate::job::{History, LogEntry, Totals};
 use crate::key::Key;
 use crate::net::extended_wait::Scout;
 use crate::store::StoreErrorKind::HostExhausted;
 use crate::store::bulk::BulkValues;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::redis::Redis;
-use crate::store::redis::history::history;
+use crate::store::redis::history::{history, read_totals};
 use crate::store::transfer::{Merge, Transfers, Work};
 use crate::store::{
     Appended, Backend, Ballot, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking,
@@ -140,6 +140,10 @@ impl Records for Router {
 
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
         self.read_all(keys, deadline, |node, keys, deadline| history(&mut node.client, keys, newest, deadline))
+    }
+
+    fn totals(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Totals> {
+        self.route(key, deadline, |node| read_totals(&mut node.client, key, deadline))
     }
 
     fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<OnceRecord>> {

@@ -1,0 +1,61 @@
+//! The command lines without a `--name` that keep failing on a key. `make prune` ends one failure of `make backup`,
+//! since it may be the corrected line. But if `make backup` then fails again, it is still in use.
+
+use std::mem;
+
+use serde::{Deserialize, Serialize};
+
+use super::{FailureScope, Streaks, Success};
+use crate::job::{LogEntry, RunResult, is_default};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(in crate::job) struct FailedLines {
+    /// The streaks, by the checksum of their command line.
+    streaks: Streaks,
+    /// When any run last succeeded, if that was during a streak.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    success_ms: Option<u64>,
+}
+
+impl FailedLines {
+    /// Applies the end of a run. A step is only a part of its pipeline, so it counts for no line.
+    pub(in crate::job) fn add(&mut self, run: &LogEntry) {
+        let name = || Some(run.owner()?.args?.to_string());
+        if let Some(success) = Success::of(run)
+            && run.result == Some(RunResult::Succeeded)
+            && !is_default(&self.streaks)
+        {
+            let ends = |_: &str, failure: &str| success.ends_stored(failure, FailureScope::Line);
+            self.streaks.end(&name().unwrap_or_default(), self.success_ms, ends);
+            self.success_ms = Some(run.at_ms);
+            self.forget_if_empty();
+        }
+        if run.has_failed_for_line()
+            && let Some(name) = name()
+        {
+            // Nothing says how often a line runs, so a monthly one is remembered too.
+            self.streaks.add(name, run, self.success_ms, u64::MAX);
+        }
+    }
+
+    /// Adds the streaks of `other`, which has other lines.
+    pub(in crate::job) fn extend(&mut self, other: Self) {
+        self.streaks = mem::take(&mut self.streaks).merged_with(other.streaks);
+        self.success_ms = self.success_ms.max(other.success_ms);
+    }
+
+    pub(in crate::job) fn retain(&mut self, is_kept: impl Fn(&LogEntry) -> bool) {
+        self.streaks.retain(is_kept);
+        self.forget_if_empty();
+    }
+
+    fn forget_if_empty(&mut self) {
+        self.success_ms.take_if(|_| is_default(&self.streaks));
+    }
+
+    /// The last failure of each line that keeps failing.
+    pub(in crate::job) fn failures(&self) -> impl Iterator<Item = LogEntry> {
+        self.streaks.iter().filter(|(_, is_repeated)| *is_repeated).map(|(run, _)| run)
+    }
+}
