@@ -30,7 +30,7 @@ const PARTS: [(&str, &str); 10] = [
             "failed":[$LOG_ENTRY],
             "expected":{"at_ms":1,"every_ms":2,"due_ms":3},"retired_ms":9,"dismissed":{$ID:10},
             "excused":{"a@day":11},"freezes":[[15,16]],"freeze_reasons":[{"at_ms":15,"until_ms":16,"text":"t"}],
-            "programs":{"p":{"at_ms":17,"failure":"f"}},
+            "programs":{"p":{"at_ms":17,"failure":"f"}},"lines":{"streaks":{"4":{"at_ms":1,"failure":"f"}},"success_ms":2},
             "recent":["busy"],"last_hold_ms":[12,13],"holds":{"shared":{"at_ms":13,"longest_ms":1}},
             "jobs":{"a":$JOB},"jobs_success_ms":1}"#,
     ),
@@ -45,7 +45,13 @@ const PARTS: [(&str, &str); 10] = [
             "manual":{"by_hand_ms":6,"until_ms":2,"ids":{"i":3}},"failure":"f",
             "expected":{"at_ms":1,"every_ms":2,"due_ms":3,"retired":true},"due":$DUE,"first_limit_ms":8,"missed_ms":9,
             "resumed_ms":10,"gap":{"from_ms":1,"until_ms":2,"closed_ms":3},
-            "hosts":{"h":{"at_ms":1,"failure":"f","repeated":true,"repeated_ms":2}}}"#,
+            "hosts":{"h":{"at_ms":1,"failure":"f","repeated":true,"repeated_ms":2,"spells":3,"excused":true}},
+            "commands":{"present":{"id":"b","hosts":{"h":[["c",4]]},"done_by":["c",4],"skip":"s"},
+            "earlier":{"id":"a","hosts":{"h":[["c",4]]},"swapped":true},
+            "moves":[{"host":"h","from":"a","to":"b","state":"made"},{"host":"h","from":"a","to":"c","state":"undone"},
+            {"host":"h","from":"b","to":"c","state":"both"}]},
+            "owed":{"cause":"turned_away","line":{"name":"a"},"once_per":{"rule":"UTC0 day"},"next_ms":1,
+            "allowance_ms":2,"noted_ms":3}}"#,
     ),
     ("$DUE", r#"{"timetable":1,"period_ms":2,"next_ms":3,"next_end_ms":4,"after_ms":5,"chosen":true}"#),
     ("$HISTOGRAM", r#"{"buckets":[1,2,3,4,5,6,7,8,9],"count":1,"sum_ms":2}"#),
@@ -109,6 +115,7 @@ fn the_records_of_once_keep_their_stored_form() {
     assert_stored_as::<Work>(
         r#"{"once":[{"rlock":1,"id":"a","round":1,"done":true,"attempts":2,"claim":$ID,"host":"h","at_ms":3,"keep_ms":4,
             "job":{"v":1,"keys":"0a","key_count":2,"cmd":"c","args":5,"after":[0,1,false],"under":$ID,"begins_ms":6,
-            "ends_ms":7,"timeless":9,"schedule":10,"spelling":"/k","most_attempts":11}}],"build":"r"}"#,
+            "ends_ms":7,"timeless":9,"schedule":10,"spelling":"/k","most_attempts":11,
+            "words":5,"owed":true}}],"build":"r"}"#,
     );
 }

@@ -87,6 +87,11 @@ impl Excerpt {
         is_expected || !self.open_failures(now_ms).is_empty()
     }
 
+    /// Whether a command line would keep failing if it failed again.
+    pub(crate) fn has_failed_line(&self) -> bool {
+        !is_default(&self.lines)
+    }
+
     /// Whether the run that has ended at `at_ms` counts for one of these jobs.
     pub(crate) fn has_run(&self, at_ms: u64) -> bool {
         self.jobs.iter().any(|(_, job)| job.is_monitored() && job.at_ms() == at_ms)

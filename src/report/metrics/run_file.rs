@@ -163,10 +163,12 @@ fn write_in_directory(directory: &Path, metrics: &str, key: &Key, run: &Measured
     let others = excerpt.part(|line| line.given_name() != name, now_ms);
 
     replace(&file, &format!("{metrics}{}", ending(&[(key, own)], name, true, now_ms)))?;
-    if others.awaits_success(now_ms) {
+    let is_awaited = others.awaits_success(now_ms);
+    if is_awaited || others.has_failed_line() {
         let has_changed = others != others_before;
         // `--expect 26h -- backup` may have become `--name dump -- backup`. Its last run's gauges would only grow old.
-        let last_run = if others.has_run(now_ms) { String::new() } else { without_ending(&unnamed_text) };
+        let last_run =
+            if others.has_run(now_ms) || !is_awaited { String::new() } else { without_ending(&unnamed_text) };
         let ending = ending(&[(key, others)], None, true, now_ms);
         // A program's failure may also have lapsed.
         if has_changed || !has_gauge_of(&unnamed_text, &ending) {

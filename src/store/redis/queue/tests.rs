@@ -37,6 +37,17 @@ fn failures(log: &History) -> BTreeSet<ClaimId> {
     Health::new(&log, Vec::new(), false, &configured).failures().iter().filter_map(|it| it.run.id).collect()
 }
 
+/// Those of the [`failures`] on which both releases have the same rule. 0.8.0 knows no line that keeps failing, and
+/// counts no spells for a host.
+fn common_failures(log: &History) -> BTreeSet<ClaimId> {
+    let mut totals = serde_json::json!(log.totals);
+    totals.as_object_mut().unwrap().remove("lines");
+    let log = History { totals: serde_json::from_value(totals).unwrap(), now_ms: log.now_ms, ..History::default() };
+    let configured = Configured::default();
+    let health = Health::new(&log, Vec::new(), false, &configured);
+    health.failures().iter().filter(|it| !it.is_of_host).filter_map(|it| it.run.id).collect()
+}
+
 /// The totals without the copies of failures, which Redis keeps apart.
 fn comparable(totals: &Totals) -> Totals {
     let mut totals = totals.clone();
@@ -91,18 +102,22 @@ fn a_reader_finds_what_a_store_in_rust_would_have() {
 #[test]
 #[ignore = "needs Redis"]
 fn beside_0_8_neither_release_misses_a_failure() {
-    let server = Server::start();
+    let [server, second_server] = [(); 2].map(|()| Server::start());
     for seed in kit::seed_range(kit::scaled(SEEDS)) {
-        let mut fleet = Fleet::new(&server);
+        let [mut fleet, mut only_old] = [&server, &second_server].map(Fleet::new);
         let mut random = Random::of(&[seed, 2]);
         let percent = random.pick(&[10, 50, 90]);
         let is_plain = random.one_in(2);
         for event in Events::new(seed).plain_if(is_plain).take(EVENTS) {
             fleet.play(if random.percent(percent) { Writer::Old } else { Writer::New }, &event);
+            only_old.play(Writer::Old, &event);
             let [new, old] = [fleet.read(), fleet.read_as_0_8()];
-            let expected = failures(&fleet.expected);
-            assert_eq!(failures(&new), expected, "RLOCK_SEED={seed}, after {event:?}");
-            assert_eq!(failures(&old), expected, "RLOCK_SEED={seed}, 0.8.0 after {event:?}");
+            let expected = common_failures(&fleet.expected);
+            let of_each_alone = &failures(&fleet.expected) & &failures(&only_old.read_as_0_8());
+            for (reader, log) in [("this release", &new), ("0.8.0", &old)] {
+                assert_eq!(common_failures(log), expected, "RLOCK_SEED={seed}, {reader} after {event:?}");
+                assert!(failures(log).is_superset(&of_each_alone), "RLOCK_SEED={seed}, {reader} after {event:?}");
+            }
 
             let success_ms = fleet.expected.totals.last_success_ms;
             assert_eq!(new.totals.last_success_ms, success_ms, "RLOCK_SEED={seed}");
