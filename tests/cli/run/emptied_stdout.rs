@@ -72,17 +72,25 @@ fn every_kind_of_skip_counts_and_keeps_its_exit_code() {
         }
     }
     assert_emptied(&fixture, "free", "dump");
+}
 
-    fixture.rlock(["freeze", "--for=1h", "free"]).done().code(0);
-    sh(&fixture, r#""$R" run -k free --skip true > dump"#).assert_message(0, &[WARNING]);
+#[test]
+fn a_skip_for_a_freeze_counts_too() {
+    let fixture = with_older(&["dump"]);
+    kit::needs!(fixture.features().detached);
+    fixture.rlock(["freeze", "--for=1h", "job"]).done().code(0);
+    sh(&fixture, r#""$R" run -k job --skip true > dump"#).assert_message(0, &[WARNING]);
+    assert_emptied(&fixture, "job", "dump");
 }
 
 #[test]
 fn a_skipped_step_counts_too() {
     let fixture = with_older(&["dump"]);
+    kit::needs!(fixture.features().detached);
     let step = r#""$R" run -k job --once v7 echo rows > dump"#;
     let claim = r#"export RLOCK_CLAIM="$("$R" acquire -k job --ttl 1m)""#;
     sh(&fixture, &format!(r#"{claim}; {step}; {step}; "$R" release "$RLOCK_CLAIM""#)).code(0);
+    assert_eq!(fixture.rlock(["history", "--failed", "--json", "job"]).done().json()[0]["event"], "step");
     assert_emptied(&fixture, "job", "dump");
 }
 
