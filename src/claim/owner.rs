@@ -76,6 +76,9 @@ pub struct Owner {
     /// A checksum of the command line. It is short because the arguments may be secret.
     #[serde(skip)]
     pub args: Option<u64>,
+    /// A checksum of the arguments without a digit or a temporary file, if the command has others.
+    #[serde(skip)]
+    pub words: Option<u64>,
     /// With --overdue-after, when its job is overdue if nothing else is known of the job.
     #[serde(skip)]
     pub overdue_ms: Option<u64>,

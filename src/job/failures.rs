@@ -34,7 +34,10 @@ use crate::exit::ExitKind;
 pub(super) enum FailureScope {
     Key,
     Program,
-    Line,
+    Line {
+        /// Whether the success is of this line, with a name or without.
+        is_own: bool,
+    },
     Job {
         /// Whether the success counts for this job, as `identity.rs` decides.
         is_own: bool,
@@ -115,7 +118,7 @@ impl<'a> Success<'a> {
             },
 
             // `make backup` keeps failing. `make prune` does not end that, but the next `make backup` does.
-            FailureScope::Line => is_run && !is_lesser && self.stands_for_line_of(failure),
+            FailureScope::Line { is_own } => is_run && !is_lesser && (is_own || self.stands_for_line_of(failure)),
 
             FailureScope::Job { is_own } => match refused_run(failure) {
                 // `--once-per day -- vacuum` was refused, since `backup` has taken the day's ID. Both look like one
@@ -165,7 +168,7 @@ impl<'a> Success<'a> {
     fn stands_for_line_of(&self, failure: &LogEntry) -> bool {
         let (Some(own), Some(failed)) = (self.entry.and_then(LogEntry::owner), failure.owner()) else { return false };
 
-        // The line has succeeded, with a name or without. Or `true` says that somebody has seen to it.
+        // The very same line has succeeded, or `true` says that somebody has seen to it.
         if own.args == failed.args || own.cmd.as_deref() == Some(MARK) {
             return true;
         }

@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::commands::CommandLine;
 pub(crate) use self::job::Job;
 pub(super) use self::owed::{OwedCause, OwedRun};
 pub(crate) use self::successes::ProgramSuccess;

@@ -92,13 +92,15 @@ pub(super) fn resolve(
     Ok(())
 }
 
-/// Returns a checksum of the run's command line, ignoring the date and time in it. `None` if there is no command.
-pub(super) fn command_checksum(run: &RunSettings, started: Duration) -> Option<u16> {
+/// Sets the checksums by which the log tells the run's command line from others, if it has a command.
+pub(super) fn add_checksums(run: &mut RunSettings, started: Duration) {
     let args = run.command_line();
-    (!args.is_empty()).then(|| match &run.once {
-        Some(once) => once.invocation.command_checksum(&args),
-        None => invocation(None, started).command_checksum(&args),
-    })
+    if args.is_empty() {
+        return;
+    }
+    let invocation = run.once.as_ref().map_or_else(|| invocation(None, started), |once| once.invocation.clone());
+    (run.command_checksum, run.words_checksum) =
+        (Some(invocation.command_checksum(&args)), invocation.words_checksum(&args));
 }
 
 fn invocation(period: Option<&Period>, started: Duration) -> Invocation {

@@ -123,6 +123,8 @@ pub struct RunSettings {
     pub(crate) wait_warning: Option<String>,
     /// A checksum of the command line, ignoring the date and time in it.
     pub(crate) command_checksum: Option<u16>,
+    /// A checksum of the arguments that last, if others may change from run to run.
+    pub(crate) words_checksum: Option<u16>,
     /// Why the run must end before it asks for a lock.
     pub(crate) refusal: Option<Refusal>,
 }
@@ -234,6 +236,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         command: None,
         wait_warning: None,
         command_checksum: None,
+        words_checksum: None,
         refusal: None,
     })
 }
@@ -303,7 +306,7 @@ pub(super) fn run(
     };
 
     once::resolve(args, sources, &mut run, started, warnings)?;
-    run.command_checksum = once::command_checksum(&run, started);
+    once::add_checksums(&mut run, started);
     timetable::resolve(args, sources, &mut run, started, warnings)?;
     period::check_quoted(args)?;
     order::reconcile(args, run)

@@ -11,7 +11,7 @@ use crate::job::{LogEntry, RunResult, is_default};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(in crate::job) struct FailedLines {
-    /// The streaks, by the checksum of their command line.
+    /// The streaks, by the [`names`] of their command line.
     streaks: Streaks,
     /// When any run last succeeded, if that was during a streak.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -21,21 +21,23 @@ pub(in crate::job) struct FailedLines {
 impl FailedLines {
     /// Applies the end of a run. A step is only a part of its pipeline, so it counts for no line.
     pub(in crate::job) fn add(&mut self, run: &LogEntry) {
-        let name = || Some(run.owner()?.args?.to_string());
         if let Some(success) = Success::of(run)
             && run.result == Some(RunResult::Succeeded)
             && !is_default(&self.streaks)
         {
-            let ends = |_: &str, failure: &str| success.ends_stored(failure, FailureScope::Line);
-            self.streaks.end(&name().unwrap_or_default(), self.success_ms, ends);
+            let own = names(run);
+            let ends = |name: &str, failure: &str| {
+                success.ends_stored(failure, FailureScope::Line { is_own: own.iter().any(|own| own == name) })
+            };
+            self.streaks.end(own.first().map_or("", String::as_str), self.success_ms, ends);
             self.success_ms = Some(run.at_ms);
             self.forget_if_empty();
         }
-        if run.has_failed_for_line()
-            && let Some(name) = name()
-        {
-            // Nothing says how often a line runs, so a monthly one is remembered too.
-            self.streaks.add(name, run, self.success_ms, u64::MAX);
+        if run.has_failed_for_line() {
+            for name in names(run) {
+                // Nothing says how often a line runs, so a monthly one is remembered too.
+                self.streaks.add(name, run, self.success_ms, u64::MAX);
+            }
         }
     }
 
@@ -58,4 +60,12 @@ impl FailedLines {
     pub(in crate::job) fn failures(&self) -> impl Iterator<Item = LogEntry> {
         self.streaks.iter().filter(|(_, is_repeated)| *is_repeated).map(|(run, _)| run)
     }
+}
+
+/// The checksum of the run's command line. If that has a build number or a temporary file, it may never recur, so its
+/// program and its lasting words are a second name.
+fn names(run: &LogEntry) -> Vec<String> {
+    let owner = run.owner().unwrap_or_default();
+    let of_words = owner.words.map(|words| format!("{}/{words}", owner.cmd.unwrap_or_default()));
+    owner.args.map(|args| args.to_string()).into_iter().chain(of_words).collect()
 }

@@ -65,7 +65,7 @@ impl History {
         }
         for failure in self.totals.failed_lines() {
             let is_listed = failures.iter().any(|listed| listed.id == failure.id);
-            if !is_listed && self.is_open(&failure, FailureScope::Line) {
+            if !is_listed && self.is_open(&failure, FailureScope::Line { is_own: false }) {
                 failures.push(failure);
             }
         }

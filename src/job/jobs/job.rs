@@ -193,7 +193,7 @@ impl Job {
         self.once_per = OncePer::of(owner);
         self.edits.on_present(run);
         self.follow_owed(run);
-        if let Some(skip) = self.commands.take_lost_skip() {
+        if let Some(skip) = self.commands.take_lost_skip(run) {
             self.failure = Some(skip.to_json());
         }
         if line.is_scheduled() {

@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 use super::ambiguity::Ambiguity;
 use super::edit::Cadence;
 use super::job::{JobNote, checksum};
-use super::words::fixed_words;
+use super::words::Words;
 use crate::job::schedule::period::Interval;
 
 /// Common `date` formats for timestamps in a command line. Each format is listed before any format that is a part of
@@ -32,9 +32,8 @@ pub(crate) struct Invocation {
 impl JobNote {
     /// Adds the end of the run's period, its schedule, and the checksums of the lasting parts of its command line `args`.
     pub(crate) fn on(self, invocation: &Invocation, args: &[&[u8]]) -> Self {
-        let words = || checksum(fixed_words(args, &invocation.temp_dir).iter().map(String::as_bytes));
         Self {
-            words: invocation.cadence.is_none().then(words),
+            words: invocation.cadence.is_none().then(|| Words::of(args, &invocation.temp_dir).checksum()),
             timeless: invocation.timeless(args),
             ends_ms: invocation.cadence.as_ref().and_then(Cadence::ends_ms),
             schedule: invocation.cadence.as_ref().and_then(Cadence::checksum),
@@ -47,6 +46,12 @@ impl Invocation {
     /// A checksum of the command line `args`, without the present date and time.
     pub(crate) fn command_checksum(&self, args: &[&[u8]]) -> u16 {
         self.timeless(args).unwrap_or_else(|| checksum(args.iter().copied()))
+    }
+
+    /// A checksum of the lasting words in `args`; `None` if no argument may change from run to run.
+    pub(crate) fn words_checksum(&self, args: &[&[u8]]) -> Option<u16> {
+        let words = Words::of(args, &self.temp_dir);
+        words.has_others.then(|| words.checksum())
     }
 
     /// Whether the `id` of `--once` names a period that is over.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{LONGEST_ID, OnceRecord};
 use crate::claim::ClaimId;
-use crate::job::{CommandLine, is_default};
+use crate::job::is_default;
 use crate::key::Key;
 use crate::text::{cut, shown};
 
@@ -156,9 +156,9 @@ impl JobNote {
         (self.match_record(record) != JobMatch::Same && other.args != self.args).then_some(other)
     }
 
-    /// The program and the checksum, as the log has them.
-    pub(super) fn command_line(&self) -> CommandLine {
-        CommandLine(self.cmd.clone(), self.timeless.unwrap_or(self.args).into())
+    /// The checksum of the command line, without the date and time.
+    pub(super) fn line_checksum(&self) -> u16 {
+        self.timeless.unwrap_or(self.args)
     }
 
     /// Whether the command only marks an ID as done.

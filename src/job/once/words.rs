@@ -1,23 +1,38 @@
 //! Finds the arguments that say what a command does, as opposed to those that a retry may change.
 
+use super::job::checksum;
+
 /// An argument that contains one of these names a temporary file.
 const TEMPORARY: [&str; 2] = ["/tmp/", "/dev/shm/"];
 /// How `mktemp` begins a name, in any directory.
 const MKTEMP: &str = "tmp.";
 
-/// The arguments in `args`, without the program, those with a digit, and the paths of temporary files. A line for a
-/// shell is split into its words.
-pub(super) fn fixed_words(args: &[&[u8]], temp_dir: &str) -> Vec<String> {
-    let mut words = Vec::new();
-    for (at, arg) in args.iter().enumerate() {
-        let arg = String::from_utf8_lossy(arg);
-        if args.len() == 1 || at > 0 && args[at - 1] == b"-c" {
-            words.extend(arg.split_whitespace().map(String::from));
-        } else {
-            words.push(arg.into());
+/// The arguments of a command, without its program.
+pub(super) struct Words {
+    /// Those without a digit that are no path of a temporary file.
+    lasting: Vec<String>,
+    pub(super) has_others: bool,
+}
+
+impl Words {
+    /// A line for a shell is split into its words.
+    pub(super) fn of(args: &[&[u8]], temp_dir: &str) -> Self {
+        let mut words = Vec::new();
+        for (at, arg) in args.iter().enumerate() {
+            let arg = String::from_utf8_lossy(arg);
+            if args.len() == 1 || at > 0 && args[at - 1] == b"-c" {
+                words.extend(arg.split_whitespace().map(String::from));
+            } else {
+                words.push(arg.into());
+            }
         }
+        let (others, lasting): (Vec<_>, _) = words.into_iter().skip(1).partition(|word| may_change(word, temp_dir));
+        Self { lasting, has_others: !others.is_empty() }
     }
-    words.into_iter().skip(1).filter(|word| !may_change(word, temp_dir)).collect()
+
+    pub(super) fn checksum(&self) -> u16 {
+        checksum(self.lasting.iter().map(String::as_bytes))
+    }
 }
 
 fn may_change(word: &str, temp_dir: &str) -> bool {
@@ -35,7 +50,7 @@ mod tests {
     use super::*;
 
     fn words(args: &[&str], temp_dir: &str) -> Vec<String> {
-        fixed_words(&args.iter().map(|arg| arg.as_bytes()).collect::<Vec<_>>(), temp_dir)
+        Words::of(&args.iter().map(|arg| arg.as_bytes()).collect::<Vec<_>>(), temp_dir).lasting
     }
 
     #[test]

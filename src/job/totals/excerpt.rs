@@ -141,6 +141,7 @@ fn public_part(entry: &LogEntry) -> LogEntry {
     let owner = Owner {
         // A word that was not found may be anything, even a password.
         cmd: if entry.is_not_found() { None } else { owner.cmd },
+        // `words` stays private, since two checksums would make a secret argument easier to guess.
         args: owner.args,
         once: owner.once,
         once_name: owner.once_name,

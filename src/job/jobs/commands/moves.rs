@@ -57,7 +57,7 @@ impl Moves {
     pub(super) fn review(&mut self, host: &str, program: &str, has: impl Fn(&str) -> [bool; 2]) {
         for it in self.0.iter_mut().filter(|it| it.host == host && it.state != MoveState::Both) {
             let (old, new) = (has(&it.from), has(&it.to));
-            if old == [true; 2] && new == [true; 2] {
+            if old == [true; 2] && new == [true; 2] && program == it.to {
                 // The crontab has `backup` at 02:00 and `prune` at 03:00.
                 it.state = MoveState::Both;
             } else if program == it.from {

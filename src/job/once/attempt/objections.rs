@@ -83,7 +83,7 @@ impl Attempt {
 
         // In one period, an edited line looks like a second job. So a later period decides.
         let verdict =
-            if has_same_program { self.is_second_line(other) } else { self.is_second_program(record, other, &period) };
+            if has_same_program { self.is_second_line() } else { self.is_second_program(record, other, &period) };
         match verdict {
             Err(request) => Some(Step::Send(0, *request)),
             Ok(false) => None,
@@ -94,11 +94,11 @@ impl Attempt {
         }
     }
 
-    /// Whether this host has both command lines, and `other` has now taken two successive periods from this one. Fails
+    /// Whether this host has another command line, which has now taken two successive periods from this one. Fails
     /// with the request that must be answered first.
-    fn is_second_line(&self, other: &JobNote) -> Result<bool, Box<OnceRequest>> {
+    fn is_second_line(&self) -> Result<bool, Box<OnceRequest>> {
         let Some((job, run)) = self.job()? else { return Ok(false) };
-        Ok(job.commands().has_lost_again(&run, &other.command_line()))
+        Ok(job.commands().has_lost_again(&run))
     }
 
     /// Whether the `other` program, which has done `record`, has also taken an earlier period from this one on any
@@ -144,7 +144,7 @@ impl Attempt {
 
     /// The note that this program is refused `period`, or if `is_line` only this command line.
     fn note_of_refusal(&self, period: &Interval, is_line: bool) -> Option<OnceRecord> {
-        let checksum = if is_line { self.note.command_line().1.to_string() } else { String::new() };
+        let checksum = if is_line { self.note.line_checksum().to_string() } else { String::new() };
         self.note_in(period, ["refused", &checksum])
     }
 
