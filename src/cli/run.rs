@@ -42,13 +42,13 @@ pub struct RunArgs {
     /// Day, ISO week and month are those of the local calendar. Hours and durations (1s to 200d) count from 1970-01-01
     /// 00:00 UTC. With a cron expression of five fields, such as '30 2 * * 1-5', a period lasts from one scheduled time
     /// to the next, in local time. An expression that is new to the job does not catch up a time that is over 30 minutes
-    /// past.
+    /// past, unless that work is owed.
     #[arg(long, value_name = "PERIOD", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub once_per: Option<String>,
     /// Name the job, to tell it from others on its keys
     ///
     /// `status` judges each name separately, and keeps track of it if you edit its schedule and command. With --once or
-    /// --once-per, each name has its own IDs, so a job that gets a new name has no ID done (see rlock-once(7), Naming a
+    /// --once-per, each name has its own IDs, so a job that gets a new name may run again (see rlock-once(7), Naming a
     /// job). A name has 1 to 64 bytes.
     #[arg(long = "name", visible_alias = "once-name", value_name = "NAME", value_hint = ValueHint::Other)]
     pub once_name: Option<OsString>,

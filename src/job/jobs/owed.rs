@@ -51,17 +51,24 @@ impl OwedRun {
         }
 
         if !self.once_per.is_cron() {
+            // `month` names no time, so under `0 9 25 * *` the run of March is that of March 25. But if the new
+            // schedule has no time today, today's run of `day` may have been yet to come.
             let end_ms = self.once_per.at(self.next_ms)?.end_ms();
-            // `month` names no time, so under `0 9 25 * *` the run of March is that of March 25.
-            if after_ms < end_ms {
-                return Some(after_ms);
-            }
-            // Today's run of `day` may have been yet to come.
-            if end_ms > self.noted_ms {
-                return None;
-            }
+            return (after_ms < end_ms || end_ms <= self.noted_ms).then_some(after_ms);
+        }
+
+        let previous_ms = self.once_per.at(self.next_ms.checked_sub(1)?)?.start_ms();
+        if nearest_ms(new, previous_ms)? >= before_ms {
+            // A daily job has done March 1, has missed March 2, and is now monthly. March must not run twice.
+            return Some(after_ms);
         }
         // March 1 at 09:00 belongs to 08:00 on that day, to March 5, or to February 25.
-        Some(if self.next_ms - before_ms < after_ms - self.next_ms { before_ms } else { after_ms })
+        nearest_ms(new, self.next_ms)
     }
+}
+
+/// The time of `schedule` that is nearest to `at_ms`. Of two, the later.
+fn nearest_ms(schedule: &OncePer, at_ms: u64) -> Option<u64> {
+    let around = schedule.at(at_ms)?;
+    Some(if at_ms - around.start_ms() < around.end_ms() - at_ms { around.start_ms() } else { around.end_ms() })
 }

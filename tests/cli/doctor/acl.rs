@@ -36,6 +36,11 @@ pub(super) fn each_rule_suffices(url: &str, servers: &[Server]) {
     // The second schedule finds the success of the first.
     works("run -k job:c --once-per 199d true");
     limited("run -k job:c --once-per 200d true").done().assert_message(0, &["runs, but under a new schedule"]);
+    // Only the totals show that the host has two lines.
+    for (day, code) in [(1, 0), (2, 64)] {
+        works(&format!("run -k job:d --once 2021-03-0{day} echo backup"));
+        limited(&format!("run -k job:d --once 2021-03-0{day} echo prune")).done().code(code);
+    }
     works("run -k job:a --once v1 true");
     assert!(limited("inspect job:a").done().code(1).stdout.contains("  done    v1"));
     for line in ["history --json job:a", "stats", "check job:a --max-age 1h", "metrics"] {

@@ -151,9 +151,10 @@ fn a_skip_names_another_command_even_with_skip_and_a_name_gives_it_its_own_ids()
     let fixture = Fixture::new();
     run(&fixture, "--once=a echo save").is(0, "save\n");
     run(&fixture, "--skip --once=a printf prune").assert_message(64, &["but by `echo`", "--name NAME"]);
-    run(&fixture, "--skip --once=a echo prune")
+    run(&fixture, "--skip --once=a echo prune").assert_message(64, &["but by `echo` with another command line"]);
+    run(&fixture, "--skip --once=a echo save 2")
         .assert_only_message(0, "`echo` made that record with another command line");
-    run(&fixture, "--skip --once=a echo prune").is(0, "");
+    run(&fixture, "--skip --once=a echo save 2").is(0, "");
     run(&fixture, "--once=a /bin/echo save").assert_only_message(0, "with another command line");
     run(&fixture, "--skip --once=a echo save").is(0, "");
     run(&fixture, "--once=a --once-name=prune --report=report printenv RLOCK_ONCE").is(0, "a\n");
@@ -369,9 +370,22 @@ fn a_host_whose_clock_is_in_another_period_than_the_servers_runs_nothing() {
 }
 
 kit::core_tests![
+    a_second_line_exits_64_in_its_second_period,
     a_host_whose_clock_is_in_another_period_than_the_servers_runs_nothing,
     a_run_with_nothing_to_do_takes_no_lock,
     an_id_runs_until_it_succeeds_and_then_exits_0_in_silence,
     attempts_bound_the_starts_and_again_begins_afresh,
     each_set_of_keys_is_a_job_of_its_own
 ];
+
+#[test]
+fn a_second_line_exits_64_in_its_second_period() {
+    let fixture = Fixture::new();
+    let on = |day: u8, command: &str| run(&fixture, &format!("--skip --once=2021-03-0{day} {command}"));
+    on(1, "echo backup").is(0, "backup\n");
+    on(1, "echo prune").assert_only_message(0, "another command line");
+    on(2, "echo backup").is(0, "backup\n");
+    on(2, "echo prune").assert_message(64, &["has again taken the period", "the same name on every host"]);
+    on(3, "echo backup").is(0, "backup\n");
+    assert!(fixture.rlock(["status"]).done().code(1).stdout.contains("needs a --name"));
+}

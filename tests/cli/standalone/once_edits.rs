@@ -84,3 +84,25 @@ fn inspect_says_that_attempts_block_until_their_period_ends() {
     host.downgrade();
     assert_eq!(until(), end);
 }
+
+#[test]
+fn a_missed_month_is_caught_up_once_on_all_keys_after_an_edit() {
+    let host = Host::new();
+    let line = "-k other echo a";
+    host.tick("03-01T06:00", MONTHLY, line).is(0, "a\n");
+    host.at("04-15T11:00", &["status"]).code(1);
+    host.tick("04-15T12:00", "0 5 1 * *", line).is(0, "a\n");
+    host.at("04-15T13:00", &["status"]).code(0);
+    host.tick("04-15T14:00", MONTHLY, line).is(0, "");
+}
+
+#[test]
+fn a_month_without_a_record_is_overdue_on_all_keys() {
+    let host = Host::new();
+    let line = "-k other --overdue-after=5h --report=report echo a";
+    host.tick("03-01T07:00", MONTHLY, line).assert_only_message(0, "no record of whether it ran");
+    assert_eq!(host.fixture.report()["cause"], "new_schedule");
+    for key in ["job", "other"] {
+        assert_eq!(host.at("03-01T07:01", &["status", "--json", key]).code(1).json()[0]["state"], "overdue");
+    }
+}
