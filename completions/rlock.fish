@@ -421,8 +421,8 @@ complete -c rlock -n "__fish_rlock_using_subcommand stats" -l tls-insecure -d 'F
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l name -d 'Check only the job that has this --name' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-age -d 'Fail unless a run has succeeded within this time, and so has each job that is failing or overdue' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-held -d 'Fail if a holder has had the key for longer than this' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-queue -d 'Fail if more than N are waiting' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-held -d 'Fail if a holder has had the key for longer than this, or if no run is on record' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-queue -d 'Fail if more than N are waiting, or if no run is on record' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
