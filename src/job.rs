@@ -48,7 +48,9 @@ pub(crate) use self::health::{
     NamedJob, OnceId, Owing, Problem, Remedy, attempts_left, host_of,
 };
 pub(crate) use self::identity::{JobSchedule, SHARED};
-use self::jobs::{Job, MOST_HOSTS, MOST_PROGRAMS, OwedCause, OwedRun, ProgramSuccess, make_room, name_in};
+use self::jobs::{
+    Job, MOST_HOSTS, MOST_PROGRAMS, OwedCause, OwedRun, ProgramSuccess, make_room, name_in, remembered_for_ms,
+};
 pub(crate) use self::jobs::{Jobs, MOST_JOBS};
 pub(crate) use self::log::{
     ALREADY_DONE, FAILURE_KEPT_FOR, KEPT_FAILURES, LeaseEnd, Losses, MOST_MINOR_ENTRIES, RECENT_RUNS, Span, keep_newest,

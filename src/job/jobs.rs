@@ -180,6 +180,11 @@ impl Jobs {
     }
 }
 
+/// How long a failure or a missed period of a job that should succeed `every_ms` is remembered: a week and two periods.
+pub(super) fn remembered_for_ms(every_ms: u64) -> u64 {
+    every_ms.saturating_mul(2).saturating_add(7 * 24 * 3_600_000)
+}
+
 pub(super) fn name_in(handle: &str) -> &str {
     handle.split_once('\t').map_or(handle, |(name, _)| name)
 }

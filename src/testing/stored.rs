@@ -116,6 +116,6 @@ fn the_records_of_once_keep_their_stored_form() {
         r#"{"once":[{"rlock":1,"id":"a","round":1,"done":true,"attempts":2,"claim":$ID,"host":"h","at_ms":3,"keep_ms":4,
             "job":{"v":1,"keys":"0a","key_count":2,"cmd":"c","args":5,"after":[0,1,false],"under":$ID,"begins_ms":6,
             "ends_ms":7,"timeless":9,"schedule":10,"spelling":"/k","most_attempts":11,
-            "words":5,"owed":true}}],"build":"r"}"#,
+            "words":5,"owed":true,"former":{"id":"i","begins_ms":1,"ends_ms":2}}}],"build":"r"}"#,
     );
 }

@@ -6,7 +6,8 @@ use std::mem;
 use serde::{Deserialize, Serialize};
 
 use super::{FailureScope, Streaks, Success};
-use crate::job::{LogEntry, RunResult, is_default};
+use crate::clock::ms;
+use crate::job::{LogEntry, Retention, RunResult, is_default, remembered_for_ms};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -25,6 +26,7 @@ impl FailedLines {
             && run.result == Some(RunResult::Succeeded)
             && !is_default(&self.streaks)
         {
+            self.streaks.retain(|failure| run.at_ms.saturating_sub(failure.at_ms) <= remembered_ms(failure));
             let own = names(run);
             let ends = |name: &str, failure: &str| {
                 success.ends_stored(failure, FailureScope::Line { is_own: own.iter().any(|own| own == name) })
@@ -35,8 +37,7 @@ impl FailedLines {
         }
         if run.has_failed_for_line() {
             for name in names(run) {
-                // Nothing says how often a line runs, so a monthly one is remembered too.
-                self.streaks.add(name, run, self.success_ms, u64::MAX);
+                self.streaks.add(name, run, self.success_ms, remembered_ms(run));
             }
         }
     }
@@ -60,6 +61,12 @@ impl FailedLines {
     pub(in crate::job) fn failures(&self) -> impl Iterator<Item = LogEntry> {
         self.streaks.iter().filter(|(_, is_repeated)| *is_repeated).map(|(run, _)| run)
     }
+}
+
+/// For how long a `failure` counts towards the next. Without an expectation, the line may be a monthly one.
+fn remembered_ms(failure: &LogEntry) -> u64 {
+    let every_ms = failure.owner().and_then(|owner| owner.expect_ms);
+    every_ms.map_or_else(|| ms(Retention::default().of_totals()), remembered_for_ms)
 }
 
 /// The checksum of the run's command line. If that has a build number or a temporary file, it may never recur, so its

@@ -22,6 +22,8 @@ pub(crate) enum Remedy {
     RunAgain,
     /// Put `>` inside the command, and write the file again. With `true`, the job has an ID, which may be done.
     MoveRedirection(bool),
+    /// Give the job a `--name`, without which it would be refused again.
+    AddName,
     MarkDone(OnceId),
     /// Run `rlock retire` with these options on these keys.
     Retire(RetireTarget, KeySet),
@@ -78,6 +80,7 @@ impl Health<'_> {
                 let retirement = Remedy::Retire(RetireTarget { job, ..RetireTarget::default() }, KeySet::default());
                 return vec![Remedy::RunOwnLine, retirement];
             }
+            Some(Cause::UnnamedJob) => return vec![Remedy::AddName, self.dismissal(line)],
             Some(_) => return vec![Remedy::RunOwnLine, self.dismissal(line)],
             None => {}
         }

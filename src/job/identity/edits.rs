@@ -65,6 +65,11 @@ impl Edits {
         self.hosts.get(&run.host()).is_some_and(|since_ms| run.entry.began_ms() >= *since_ms)
     }
 
+    /// When the first known run under the current name and schedule began, if the job had others before.
+    pub(crate) fn since_ms(&self) -> Option<u64> {
+        self.hosts.values().min().copied()
+    }
+
     /// Notes the host of a run under a former name or schedule, unless that host has used the current one.
     pub(crate) fn note_behind(&mut self, run: &Run<'_>) {
         if !self.hosts.contains_key(&run.host()) {

@@ -16,10 +16,7 @@ use crate::job::identity::Edits;
 use crate::job::schedule::due::Due;
 use crate::job::schedule::expectation::Expectation;
 use crate::job::schedule::timetable::Timetable;
-use crate::job::{JobSchedule, LogEntry, OncePer, Run, RunResult, Unknown, is_default};
-
-/// How long a missed period or a host's failure is remembered, in addition to twice the job's interval.
-const REMEMBERED_MS: u64 = 7 * 24 * 3_600_000;
+use crate::job::{JobSchedule, LogEntry, OncePer, Run, RunResult, Unknown, is_default, remembered_for_ms};
 
 /// The stored state of one job under one schedule. Times are milliseconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -362,7 +359,7 @@ impl Job {
     }
 
     fn remembered_ms(&self) -> u64 {
-        REMEMBERED_MS.saturating_add(self.expected.every_ms.saturating_mul(2))
+        remembered_for_ms(self.expected.every_ms)
     }
 
     pub(crate) fn failure(&self) -> Option<LogEntry> {

@@ -40,6 +40,8 @@ pub(crate) enum Ambiguity {
     Unrecorded,
     /// The record that skips the run is a success from before the job had a name.
     DoneWithoutName,
+    /// The record that skips the run is the success of the job's former line, for this ID.
+    DoneByFormerLine(String),
     /// The job succeeded for this ID under another `--once-per` schedule. That does not count, so the command runs.
     NotCounted(String),
     /// A warning about the options, which applies whether or not the command runs.
@@ -55,7 +57,12 @@ impl Ambiguity {
             Self::Early(_) => "early".into(),
             Self::NotCounted(id) => format!("not counted {id}"),
             Self::OtherPeriod(text) | Self::Setting(text) => text.clone(),
-            Self::OuterAgain | Self::NotCaughtUp(_) | Self::Moved(_) | Self::Unrecorded | Self::DoneWithoutName => {
+            Self::OuterAgain
+            | Self::NotCaughtUp(_)
+            | Self::Moved(_)
+            | Self::Unrecorded
+            | Self::DoneWithoutName
+            | Self::DoneByFormerLine(_) => {
                 return None;
             }
         })

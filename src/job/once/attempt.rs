@@ -9,6 +9,7 @@
 
 mod ambiguities;
 mod edits;
+mod former;
 mod objections;
 
 use std::collections::HashMap;
@@ -218,6 +219,7 @@ impl Attempt {
         refusal
             .map(|step| self.after_warning_records(step))
             .or_else(|| self.close_if_new(false))
+            .or_else(|| self.check_former())
             .unwrap_or(Step::Proceed)
     }
 
@@ -225,7 +227,8 @@ impl Attempt {
     /// a success.
     pub(crate) fn under_lock(&self) -> Step {
         let decided = self.next_read().or_else(|| self.check_clocks()).or_else(|| self.check_other_adopters());
-        let step = decided.or_else(|| self.refusal()).or_else(|| self.close_if_new(true)).unwrap_or_else(|| {
+        let decided = decided.or_else(|| self.refusal()).or_else(|| self.close_if_new(true));
+        let step = decided.or_else(|| self.check_former()).unwrap_or_else(|| {
             let is_settled = |key: &KeyState| {
                 self.record_on(key)
                     .is_some_and(|record| record.claim == key.claim || self.is_done(record) && !self.once.again)
@@ -345,6 +348,7 @@ impl Attempt {
             under: key.adopted,
             spelling: key.spelling.clone(),
             most_attempts: self.once.attempts,
+            former: self.former().cloned(),
             ..self.note.clone()
         };
         OnceRecord { job: Some(job), ..record }
@@ -371,7 +375,7 @@ impl Attempt {
     /// written.
     pub(crate) fn success(&self) -> Option<(usize, OnceRecord)> {
         let Some((index, started)) = self.started().find(|(_, record)| !record.done) else {
-            return self.former_success();
+            return self.mark_of_former();
         };
         Some((index, OnceRecord { done: true, at_ms: 0, ..started.clone() }))
     }

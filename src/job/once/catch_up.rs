@@ -2,10 +2,10 @@
 
 use super::OnceRecord;
 use super::edit::{Cadence, FirstRun};
-use super::job::{JobNote, StoredId};
+use super::job::{FormerPeriod, JobNote, StoredId};
 use crate::job::schedule::period::Interval;
 use crate::job::schedule::timetable::LONGEST_DAY_MS;
-use crate::job::{Job, LogEntry, OncePer, OwedCause, OwedRun, Totals};
+use crate::job::{Job, LogEntry, OwedCause, OwedRun, Totals};
 
 /// A late run, and what the store knows of its key.
 pub(super) struct LateRun<'a> {
@@ -15,13 +15,6 @@ pub(super) struct LateRun<'a> {
     pub(super) entry: &'a LogEntry,
     pub(super) records: &'a [OnceRecord],
     pub(super) totals: &'a Totals,
-}
-
-/// The present period of a job's former line, whose work a catch-up does.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) struct FormerPeriod {
-    pub(super) stored_id: String,
-    pub(super) period: Interval,
 }
 
 impl LateRun<'_> {
@@ -54,12 +47,16 @@ impl LateRun<'_> {
         let owed = owed.after(excused_ms.max(self.last_success_ms(owed)))?;
 
         let once_per = job.once_per()?;
-        if owed.time_in(once_per)? <= self.cadence.present().start_ms() {
+        let time_ms = owed.time_in(once_per)?;
+        if time_ms <= self.cadence.present().start_ms() {
             // The run of March 1 at 09:00 was missed, and the job now has `0 8 1 * *`.
-            Some(FirstRun::CatchesUp(self.former_period(owed, once_per)))
+            let former = owed.once_per.at(self.cadence.now_ms());
+            let former = former
+                .filter(|it| owed.time_of(it, once_per).is_some_and(|at_ms| at_ms < self.cadence.present().end_ms()));
+            Some(FirstRun::CatchesUp(former.and_then(|period| self.former(&owed, &period))))
         } else {
             // The job now has `0 9 5 * *`, and it is March 3.
-            Some(FirstRun::Moved)
+            Some(FirstRun::Moved(owed.twin_of(time_ms, once_per).and_then(|period| self.former(&owed, &period))))
         }
     }
 
@@ -79,13 +76,12 @@ impl LateRun<'_> {
         latest_ms
     }
 
-    /// The period that the former line would catch up too: on a host that lacks the edit, or once that is undone.
-    fn former_period(&self, owed: OwedRun, once_per: &OncePer) -> Option<FormerPeriod> {
-        let period = owed.once_per.at(self.cadence.now_ms())?;
-        let stored_id = StoredId { id: &period.id, name: owed.line.name_of_ids(), keys: None }.to_string();
-        let time_ms = OwedRun { next_ms: period.start_ms(), ..owed }.time_in(once_per)?;
-        let is_taken = self.records.iter().any(|record| record.id == stored_id);
-        (time_ms <= self.cadence.present().start_ms() && !is_taken).then_some(FormerPeriod { stored_id, period })
+    /// Names a `period` of the former line, unless its ID is this run's own, or is taken.
+    fn former(&self, owed: &OwedRun, period: &Interval) -> Option<FormerPeriod> {
+        let id = StoredId { id: &period.id, name: owed.line.name_of_ids(), keys: None }.to_string();
+        let is_own = period.id == self.cadence.present().id && owed.line.name() == self.entry.line().name();
+        let is_taken = is_own || self.records.iter().any(|record| record.id == id);
+        (!is_taken).then(|| FormerPeriod { id, begins_ms: period.start_ms(), ends_ms: period.end_ms() })
     }
 
     /// Whether the key had no record when the period began. Since then, only other jobs may have written some.

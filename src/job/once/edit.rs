@@ -9,8 +9,7 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 
 use super::OnceRecord;
-use super::catch_up::FormerPeriod;
-use super::job::{JobMatch, JobNote, StoredId};
+use super::job::{FormerPeriod, JobMatch, JobNote, StoredId};
 use crate::job::schedule::cron::ON_TIME;
 use crate::job::schedule::period::{Interval, Period, is_period};
 
@@ -29,7 +28,7 @@ pub(super) enum FirstRun {
     /// The scheduled time is long past, so the run closes the period instead of starting.
     Late,
     /// The same, and the run that the job has missed belongs to the next scheduled time.
-    Moved,
+    Moved(Option<FormerPeriod>),
     /// The same, but the store has no record at all, so the period stays owed.
     Unrecorded,
     /// The scheduled time is long past, but its work is owed, so the run starts.

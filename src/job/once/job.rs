@@ -96,6 +96,18 @@ pub struct JobNote {
     /// Whether the closed period stays owed, since the store had no record of it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) owed: bool,
+    /// The period whose missed run this one makes up. In a closed record, the next period does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) former: Option<FormerPeriod>,
+}
+
+/// A period of the line that a job had before an edit.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FormerPeriod {
+    /// The stored ID.
+    pub(super) id: String,
+    pub(super) begins_ms: u64,
+    pub(super) ends_ms: u64,
 }
 
 /// Whether a record belongs to the same job as a run.
@@ -126,6 +138,7 @@ impl JobNote {
             most_attempts: None,
             words: None,
             owed: false,
+            former: None,
         }
     }
 

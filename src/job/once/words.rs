@@ -20,7 +20,7 @@ impl Words {
         let mut words = Vec::new();
         for (at, arg) in args.iter().enumerate() {
             let arg = String::from_utf8_lossy(arg);
-            if args.len() == 1 || at > 0 && args[at - 1] == b"-c" {
+            if args.len() == 1 || at > 0 && takes_line(args[at - 1]) {
                 words.extend(arg.split_whitespace().map(String::from));
             } else {
                 words.push(arg.into());
@@ -33,6 +33,11 @@ impl Words {
     pub(super) fn checksum(&self) -> u16 {
         checksum(self.lasting.iter().map(String::as_bytes))
     }
+}
+
+/// Whether `option` is a shell's `-c`, alone or as in `bash -lc`.
+fn takes_line(option: &[u8]) -> bool {
+    matches!(option, [b'-', letters @ .., b'c'] if letters.iter().all(u8::is_ascii_alphabetic))
 }
 
 fn may_change(word: &str, temp_dir: &str) -> bool {
@@ -65,7 +70,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_build_number_and_a_temporary_file_change_nothing(fixed: String, name: String, number: u32) {
-            prop_assume!(fixed != "-c");
+            prop_assume!(!takes_line(fixed.as_bytes()));
             let (build, file) = (format!("{name}{number}"), format!("/tmp/{name}"));
             prop_assert_eq!(words(&["make", &fixed, &build, &file], ""), words(&["make", &fixed], ""));
         }

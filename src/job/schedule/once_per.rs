@@ -73,6 +73,12 @@ impl OncePer {
         self.period()?.at(at, &self.zone()?)
     }
 
+    /// The start of a period that is nearest to `at_ms`. Of two, the later.
+    pub(crate) fn nearest_ms(&self, at_ms: u64) -> Option<u64> {
+        let around = self.at(at_ms)?;
+        Some(if at_ms - around.start_ms() < around.end_ms() - at_ms { around.start_ms() } else { around.end_ms() })
+    }
+
     /// The period that has this `id`.
     pub(crate) fn named(&self, id: &str) -> Option<Interval> {
         self.at(Interval::named(id, &self.zone()?)?.start_ms()).filter(|period| period.id == id)

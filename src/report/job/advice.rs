@@ -214,6 +214,12 @@ impl Adviser<'_> {
             Remedy::RunOwnLine => usual(""),
             Remedy::RunWithoutAttempts => usual(" without --attempts"),
             Remedy::RunAgain => usual(" with --again"),
+            Remedy::AddName => (
+                AdvisedAction::Retry,
+                "To retry, add --name NAME to the job's usual rlock command. One job needs the same name on every host"
+                    .into(),
+                None,
+            ),
             Remedy::MoveRedirection(has_id) => (AdvisedAction::Retry, move_redirection(*has_id), None),
             Remedy::MarkDone(open) => {
                 let command = self.run(open, MARK);

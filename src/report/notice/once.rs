@@ -128,6 +128,12 @@ impl Ambiguity {
             Self::DoneWithoutName => {
                 "that was before the job had a --name (if this is a different job, pass --again this once)".into()
             }
+            Self::DoneByFormerLine(id) => {
+                format!(
+                    "that was for {}, under the job's earlier schedule or name (--again runs it anyway)",
+                    ticked(id)
+                )
+            }
             Self::NotCounted(id) => format!(
                 "under a new schedule; it last succeeded for {} of another schedule (if you have edited the schedule, \
                  change nothing; if these are two jobs, give each its own --name; see: man rlock-once, Naming a job)",

@@ -21,7 +21,7 @@ impl Job {
     fn missed_run(&self, line: &JobSchedule, run: &Run<'_>) -> Option<OwedRun> {
         let once_per = self.once_per.clone()?;
         let (next_ms, noted_ms) = (self.first_open_ms(&once_per)?, run.entry.began_ms());
-        if run.owner.once_per.is_none() || next_ms > noted_ms {
+        if run.owner.once_per.is_none() || next_ms > noted_ms || self.would_repeat(&once_per, next_ms) {
             return None;
         }
 
@@ -30,6 +30,13 @@ impl Job {
         let overdue_ms = first_limit_ms.unwrap_or(due.map_or(usual_ms, |due| due.overdue_at_ms(usual_ms, false)));
         let allowance_ms = overdue_ms.saturating_sub(next_ms);
         Some(OwedRun { cause: OwedCause::Edited, line: line.clone(), once_per, next_ms, allowance_ms, noted_ms })
+    }
+
+    /// Whether the job's last success was before an edit to `once_per`, and belongs to its time `at_ms` or a later one.
+    /// If `0 9 1 * *` has run and then becomes `0 10 1 * *`, that day's 10:00 is a repeat, which nobody owes.
+    fn would_repeat(&self, once_per: &OncePer, at_ms: u64) -> bool {
+        let before_edit = self.success_ms.filter(|success_ms| Some(*success_ms) < self.edits.since_ms());
+        before_edit.and_then(|success_ms| once_per.nearest_ms(success_ms)) >= Some(at_ms)
     }
 
     /// The start of the first period of `once_per` that neither the schedule nor a manual run has done.
@@ -64,8 +71,8 @@ impl Job {
         let Some(period) = once_per.named(id) else { return };
         // An expression that has a record catches up by itself, and so does every other kind of period.
         let may_be_new = once_per.is_cron() && self.last_done_period(&once_per).is_none();
-        let is_open = self.success_ms < Some(period.start_ms()) && self.owed().is_none();
-        if is_open && (may_be_new || cause == OwedCause::Unrecorded) {
+        let is_done = self.success_ms >= Some(period.start_ms()) || self.would_repeat(&once_per, period.start_ms());
+        if !is_done && self.owed().is_none() && (may_be_new || cause == OwedCause::Unrecorded) {
             let (next_ms, noted_ms) = (period.start_ms(), entry.began_ms());
             self.owed = Some(OwedRun { cause, line: line.clone(), once_per, next_ms, allowance_ms: 0, noted_ms });
         }

@@ -51,9 +51,10 @@ impl Attempt {
             (Some(_), Some(FirstRun::Late | FirstRun::UsedUp(_))) => {
                 self.cadence().map(|cadence| Ambiguity::NotCaughtUp(cadence.next()))
             }
-            (Some(_), Some(FirstRun::Moved)) => self.cadence().map(|cadence| Ambiguity::Moved(cadence.next())),
+            (Some(_), Some(FirstRun::Moved(_))) => self.cadence().map(|cadence| Ambiguity::Moved(cadence.next())),
             (Some(_), Some(FirstRun::Unrecorded)) => Some(Ambiguity::Unrecorded),
             (Some(_), Some(FirstRun::DoneWithoutName(_))) => Some(Ambiguity::DoneWithoutName),
+            (Some(_), _) => self.former_success().map(|success| Ambiguity::DoneByFormerLine(success.id.clone())),
             _ => None,
         };
         let of_records = [refused.and_then(|record| self.note.ambiguity(record)), of_schedule];

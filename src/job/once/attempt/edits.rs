@@ -4,7 +4,7 @@
 //! A closed period gets a record under its own ID, so that later runs find it with one read.
 
 use super::{Attempt, KeyState, OnceRequest, Step};
-use crate::job::once::catch_up::{FormerPeriod, LateRun};
+use crate::job::once::catch_up::LateRun;
 use crate::job::once::edit::{Cadence, FirstRun};
 use crate::job::once::job::{JobNote, StoredId};
 use crate::job::once::{self, OnceRecord};
@@ -34,10 +34,15 @@ impl Attempt {
         }
     }
 
-    /// Whether `record` keeps this run from starting. A later run may have closed the period while a run that was on
-    /// time waited for the lock.
+    /// Whether `record` keeps this run from starting.
     pub(super) fn is_done(&self, record: &OnceRecord) -> bool {
-        record.done && !(record.is_closed() && self.cadence().is_some_and(|it| !it.is_late_for_cron()))
+        match self.cadence() {
+            // A later run has closed the period while this one, which was on time, waited for the lock.
+            Some(cadence) if record.is_closed() => cadence.is_late_for_cron(),
+            // `--once ID` makes up a period that is closed, but owed.
+            None if record.is_owed() => false,
+            _ => record.done,
+        }
     }
 
     /// Returns the next request that decides whether the period is closed, or that closes it on a further key. Unless
@@ -60,7 +65,7 @@ impl Attempt {
         let record = match &self.first_run {
             Some(FirstRun::UsedUp(failure)) if is_locked => copy(failure),
             Some(FirstRun::DoneWithoutName(success)) => copy(success),
-            Some(FirstRun::Late | FirstRun::Moved | FirstRun::Unrecorded) => {
+            Some(FirstRun::Late | FirstRun::Moved(_) | FirstRun::Unrecorded) => {
                 OnceRecord { done: true, ..self.record(key) }
             }
             _ if is_partly_closed => OnceRecord { done: true, ..self.record(key) },
@@ -84,25 +89,11 @@ impl Attempt {
     }
 
     /// Makes `record` this job's, under an ID that no job with other keys has taken.
-    fn placed(&self, record: OnceRecord, key: &KeyState) -> OnceRecord {
+    pub(super) fn placed(&self, record: OnceRecord, key: &KeyState) -> OnceRecord {
         let id = if key.record(&self.once.id).is_some() { self.separate_id(&self.note) } else { record.id.clone() };
         let owed = self.first_run == Some(FirstRun::Unrecorded);
-        OnceRecord { id, job: Some(JobNote { spelling: key.spelling.clone(), owed, ..self.note.clone() }), ..record }
-    }
-
-    /// After a catch-up has succeeded, returns the next record that marks the period of the job's former line as done,
-    /// with its key's index.
-    pub(super) fn former_success(&self) -> Option<(usize, OnceRecord)> {
-        let Some(FirstRun::CatchesUp(Some(FormerPeriod { stored_id, period }))) = &self.first_run else { return None };
-        if self.is_overtaken() {
-            return None;
-        }
-        let (index, key) = self.keys.iter().enumerate().find(|(_, key)| key.record(stored_id).is_none())?;
-
-        let (begins_ms, ends_ms) = (Some(period.start_ms()), Some(period.end_ms()));
-        let job = JobNote { begins_ms, ends_ms, schedule: None, spelling: key.spelling.clone(), ..self.note.clone() };
-        // Date it back, so that the run's own record stays the job's latest.
-        let (id, at_ms) = (stored_id.clone(), period.start_ms());
-        Some((index, OnceRecord { id, done: true, attempts: 1, at_ms, job: Some(job), ..self.record(key) }))
+        let former = if let Some(FirstRun::Moved(former)) = &self.first_run { former.clone() } else { None };
+        let job = JobNote { spelling: key.spelling.clone(), owed, former, ..self.note.clone() };
+        OnceRecord { id, job: Some(job), ..record }
     }
 }
