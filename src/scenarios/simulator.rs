@@ -12,6 +12,7 @@
 mod alerts;
 mod calendar;
 mod crontab;
+mod fleets;
 mod freezes;
 mod model;
 mod plan;
