@@ -190,7 +190,7 @@ impl Draw {
     }
 
     fn draw_jobs(&mut self, random: &mut Random) {
-        let count = random.pick(&[1, 2]);
+        let count = if self.style.is_once() { random.pick(&[1, 2]) } else { random.pick(&[1, 2, 2, 2]) };
         let wrapper = random.pick(&["", "", "make ", "python3 ", "nice "]);
         self.has_shared_program = count == 2 && !wrapper.is_empty();
         let mut hosts: Vec<_> = (1..=random.between(1, 3)).collect();
@@ -242,6 +242,9 @@ impl Draw {
         use Trouble::{DataLoss, FailingHosts, FailingJob, Freeze, MissingJob, Outage};
 
         let mut troubles = vec![Outage, Outage, DataLoss, DataLoss, Freeze, Freeze, FailingJob, MissingJob];
+        if !self.style.has_expectation() {
+            troubles.extend([FailingJob, MissingJob].repeat(2));
+        }
         if self.jobs[0].hosts.len() > 1 && !self.has_pods {
             troubles.extend([FailingHosts; 2]);
         }

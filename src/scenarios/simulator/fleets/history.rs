@@ -82,8 +82,13 @@ fn steps(draw: &Draw, random: &mut Random) -> Vec<(u64, Step)> {
                 steps.extend(hosts.map(|&host| (at, Step::Start { job, host })));
             }
         }
-        for day in draw.unit.days() {
-            steps.extend(LOOKS.map(|look| (beginning + day + look, Step::Look)));
+    }
+    // Only a freeze moves an alarm to a day on which nothing else happens. Calls of `status` take most of the time.
+    let whole = draw.unit.beginning(PERIODS.start)..draw.unit.beginning(PERIODS.end);
+    for day in whole.step_by(DAY.try_into().unwrap()) {
+        let since_beginning = day - draw.unit.beginning(draw.unit.period_at(day));
+        if draw.unit.days().contains(&since_beginning) || draw.span_of(Trouble::Freeze).is_some() {
+            steps.extend(LOOKS.map(|look| (day + look, Step::Look)));
         }
     }
     steps
