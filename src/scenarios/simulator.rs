@@ -2,10 +2,11 @@
 //! edits. rlock must miss no alarm, raise no false alarm, drop no run, repeat no run under one schedule, and cause
 //! no cron mail except one warning per new crontab line, and those of `--warn-held`.
 //!
-//! `product.rs` runs the crontab on a simulated fleet, and `model.rs` says what must happen.
+//! `product.rs` runs the crontab on a simulated fleet, and `model.rs` says what must happen. `fleets.rs` is a second
+//! simulator, whose crontabs are drawn at random.
 //!
 //! ```sh
-//! RLOCK_SEEDS=100 cargo test --lib scenarios::simulator -- --ignored
+//! RLOCK_SEEDS=100 cargo test --lib scenarios::simulator::a_year -- --ignored
 //! RLOCK_SEED=7 cargo test --lib scenarios::simulator::a_year -- --ignored
 //! ```
 

@@ -177,7 +177,7 @@ impl Draw {
         draw.draw_jobs(random);
 
         // Most things happen in the same period, so that they meet.
-        if style != Id && random.percent(60) {
+        if style != Id && random.percent(75) {
             draw.change = Some(draw.draw_change(random));
         }
         for _ in 0..random.pick(&[0, 0, 1, 1, 1, 2]) {
@@ -212,10 +212,12 @@ impl Draw {
     fn draw_change(&self, random: &mut Random) -> Change {
         let job = random.index(self.jobs.len());
         let DrawnJob { task, line: old, hosts } = &self.jobs[job];
-        let mut parts = vec![Part::Program, Part::Arguments];
-        parts.extend(old.name.is_none().then_some(Part::Name));
+        let mut parts = vec![Part::Program, Part::Program, Part::Arguments];
+        if old.name.is_none() {
+            parts.extend([Part::Name; 2]);
+        }
         if self.style.has_cron() {
-            parts.extend([Part::Time; 2]);
+            parts.extend([Part::Time; 4]);
         }
 
         let part = random.pick(&parts);
@@ -242,6 +244,9 @@ impl Draw {
         use Trouble::{DataLoss, FailingHosts, FailingJob, Freeze, MissingJob, Outage};
 
         let mut troubles = vec![Outage, Outage, DataLoss, DataLoss, Freeze, Freeze, FailingJob, MissingJob];
+        if self.change.as_ref().is_some_and(|change| change.part == Part::Time) {
+            troubles.extend([Outage, Freeze].repeat(4));
+        }
         if !self.style.has_expectation() {
             troubles.extend([FailingJob, MissingJob].repeat(2));
         }
