@@ -232,6 +232,7 @@ run_long_scripts() {
     RLOCK_SEEDS=100000 step "sim failover" cargo_test lib confirm::simulator::the_laws
     RLOCK_SEEDS=100000 step "sim postgres" cargo_test lib postgres::simulator
     RLOCK_SEEDS=100 step "sim fleet" cargo_test lib --include-ignored scenarios::simulator::a_year
+    RLOCK_SEEDS=5000 step "sim drawn fleets" cargo_test lib scenarios::simulator::fleets
     RLOCK_SEEDS=10000 step "sim totals" cargo_test lib --include-ignored redis::queue::tests
     RLOCK_WORLDS=20 step "store moves" cargo_test integration --include-ignored transfers::round_trips
     RLOCK_WORLDS=30 step "chaos jobs" cargo_test chaos --include-ignored the_right_job

@@ -164,7 +164,7 @@ impl Draw {
             seed,
             unit: if style.has_expectation() && random.one_in(3) { Unit::Month } else { Unit::Day },
             style,
-            has_retries: style.is_once() && random.percent(60),
+            has_retries: style.is_once() && random.percent(70),
             has_races: random.one_in(3),
             has_pods: random.one_in(6),
             has_shared_program: false,
@@ -177,14 +177,14 @@ impl Draw {
         draw.draw_jobs(random);
 
         // Most things happen in the same period, so that they meet.
-        if style != Id && random.percent(75) {
-            draw.change = Some(draw.draw_change(random));
-        }
         for _ in 0..random.pick(&[0, 0, 1, 1, 1, 2]) {
             let trouble = draw.draw_trouble(random);
             if draw.span_of(trouble.0).is_none() {
                 draw.troubles.push(trouble);
             }
+        }
+        if style != Id && random.percent(75) {
+            draw.change = Some(draw.draw_change(random));
         }
         draw
     }
@@ -230,11 +230,17 @@ impl Draw {
         }
 
         let period = random.pick(&[3, 3, 4]);
-        let at = self.unit.beginning(period) + random.pick(self.unit.days()) + random.pick(&[1, 12, 12, 22]) * HOUR;
+        let mut at = self.unit.beginning(period) + random.pick(self.unit.days()) + random.pick(&[1, 12, 12, 22]) * HOUR;
+        // The operator often edits the line right after it has missed its time.
+        let pause = self.span_of(Trouble::Outage).or(self.span_of(Trouble::Freeze));
+        if let Some(pause) = pause.filter(|_| random.percent(70)) {
+            at = pause.end + MINUTE;
+        }
+
         let has_canary = matches!(part, Part::Program | Part::Arguments) && hosts.len() > 1 && random.percent(60);
         let canary = has_canary.then(|| Canary {
             host: random.pick(hosts),
-            until: self.unit.beginning(period + random.pick(&[1, 3])) + 12 * HOUR,
+            until: self.unit.beginning(self.unit.period_at(at) + random.pick(&[1, 3])) + 12 * HOUR,
             is_rolled_back: random.one_in(2),
         });
         Change { job, part, line, at, canary }
@@ -244,8 +250,8 @@ impl Draw {
         use Trouble::{DataLoss, FailingHosts, FailingJob, Freeze, MissingJob, Outage};
 
         let mut troubles = vec![Outage, Outage, DataLoss, DataLoss, Freeze, Freeze, FailingJob, MissingJob];
-        if self.change.as_ref().is_some_and(|change| change.part == Part::Time) {
-            troubles.extend([Outage, Freeze].repeat(4));
+        if self.style == Style::Cron {
+            troubles.extend([Outage, Freeze, DataLoss]);
         }
         if !self.style.has_expectation() {
             troubles.extend([FailingJob, MissingJob].repeat(2));
@@ -260,7 +266,8 @@ impl Draw {
         let start = if random.one_in(4) { scheduled + 7 * MINUTE } else { scheduled - 3 * MINUTE };
         let period = self.unit.beginning(4) - self.unit.beginning(3);
         let length = match trouble {
-            Outage | DataLoss | Freeze => random.pick(&[30 * MINUTE, 30 * MINUTE, 3 * HOUR, period + 3 * HOUR]),
+            DataLoss => random.pick(&[30 * MINUTE, 30 * MINUTE, 3 * HOUR, period + 3 * HOUR]),
+            Outage | Freeze => random.pick(&[30 * MINUTE, 3 * HOUR, 3 * HOUR, period + 3 * HOUR]),
             FailingJob | MissingJob | FailingHosts => 20 * period,
         };
         (trouble, start..start + length)
