@@ -74,6 +74,11 @@ impl Times {
         self.0[self.0.partition_point(|time| *time <= at)]
     }
 
+    /// Returns the scheduled time that is nearest to `at`.
+    pub(super) fn nearest(&self, at: u64) -> u64 {
+        std::cmp::min_by_key(self.latest(at), self.next(at), |time| time.abs_diff(at))
+    }
+
     /// Returns the shortest and the longest gap between consecutive scheduled times.
     pub(super) fn gaps(&self) -> [u64; 2] {
         let gaps = || self.0.windows(2).map(|pair| pair[1] - pair[0]);

@@ -79,13 +79,36 @@ impl Run<'_> {
 }
 
 /// The failures of a host since its last success.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Streak {
     last: u64,
+    /// How often another host has then succeeded without having failed too.
+    spells: u8,
     has_other_succeeded: bool,
     is_problem: bool,
     /// Whether it was a problem at the job's last success.
     was_problem: bool,
+}
+
+/// Applies a success on `host` to the `streaks`. It ends the spell that began with the success at `since`.
+fn end_spell(streaks: &mut BTreeMap<usize, Streak>, host: usize, since: u64) {
+    let is_joint = streaks.values().filter(|streak| streak.last > since).count() > 1;
+    let has_failed_too = streaks.remove(&host).is_some_and(|streak| streak.last > since);
+    for streak in streaks.values_mut().filter(|streak| streak.last > since && !streak.was_problem) {
+        streak.spells += u8::from(!has_failed_too);
+        // Hosts that failed together met an outage, but not three times.
+        streak.is_problem = streak.spells >= 3 || streak.is_problem && !is_joint;
+        streak.has_other_succeeded = streak.is_problem || !is_joint;
+        streak.was_problem = streak.is_problem;
+    }
+}
+
+/// A scheduled run that the job has missed, and that a new crontab line must make up.
+#[derive(Clone, Copy)]
+struct Debt {
+    time: u64,
+    /// Whether the job is overdue for it, whatever its new line says.
+    alarm: Obligation,
 }
 
 /// A version of the crontab line, and when cron first launched it.
@@ -125,6 +148,7 @@ pub(super) struct Model<'a> {
     missed: [Option<u64>; 2],
     /// Until when a missed period of a day or more keeps the job overdue: first for certain, then possibly.
     kept_overdue: [u64; 2],
+    debt: Option<Debt>,
     freezes: Windows,
     /// When the last run that started has ended.
     ended: u64,
@@ -140,14 +164,29 @@ impl<'a> Model<'a> {
     /// Handles a run that reached the store but did not start the command. `is_done` means that its period has a
     /// success.
     pub(super) fn on_skip(&mut self, line: &'a Line, launched: u64, is_done: bool) {
+        self.debt = self.debt_at(line, launched);
         if is_done {
             self.note_done(line, launched);
+        } else if let Some(periods) = line.periods().filter(|_| !self.is_retired) {
+            // A run that finds the key busy or frozen leaves its period owed.
+            self.debt.get_or_insert(Debt { time: periods.latest(launched), alarm: Obligation::MustNot });
         }
         if !self.is_retired {
             // A skip does not put off the time at which a job becomes overdue while its first run is still going.
             let since = self.running.filter(|run| run.line.options == line.options).map_or(launched, Run::since);
             self.learn(Version { line, since }, is_done);
         }
+    }
+
+    /// What the job owes when cron launches `line`, which may be an edit.
+    fn debt_at(&self, line: &Line, launched: u64) -> Option<Debt> {
+        let Some(old) = self.known.filter(|known| known.line.options != line.options) else { return self.debt };
+        if self.debt.is_some_and(|debt| debt.alarm != Obligation::MustNot) {
+            return self.debt;
+        }
+        let time = self.next_time(old).unwrap_or(old.line.periods()?.latest(old.since));
+        let alarm = Obligation::of([true, self.is_overdue(old, Reading::Lenient, launched)]);
+        (line.periods().is_some() && time <= launched).then_some(Debt { time, alarm })
     }
 
     fn note_done(&mut self, line: &'a Line, launched: u64) {
@@ -170,6 +209,7 @@ impl<'a> Model<'a> {
     }
 
     pub(super) fn on_start(&mut self, run: Run<'a>) {
+        self.debt = self.debt_at(run.line, run.launched);
         self.starts.push(run.started);
         self.done_by_line.entry(&run.line.options).or_default();
         self.running = Some(run);
@@ -194,6 +234,7 @@ impl<'a> Model<'a> {
         if end == End::Succeeded {
             self.note_miss(run, now);
             self.success = Some((run, now));
+            self.debt = None;
             self.longest = self.longest.max(Some(now - run.started));
             self.note_done(run.line, run.launched);
         }
@@ -206,20 +247,11 @@ impl<'a> Model<'a> {
         self.streaks[0].retain(|_, streak| now <= streak.last + shortest);
         for streaks in &mut self.streaks {
             if end == End::Succeeded {
-                // Hosts that failed together met an outage, which is forgotten.
-                if streaks.values().filter(|streak| streak.last > last_success).count() > 1 {
-                    streaks.retain(|_, streak| streak.last <= last_success || streak.was_problem);
-                }
-                streaks.remove(&run.host);
-                for streak in streaks.values_mut() {
-                    streak.has_other_succeeded = true;
-                    streak.was_problem = streak.is_problem;
-                }
+                end_spell(streaks, run.host, last_success);
             } else if end != End::Stopped {
-                let is_problem = streaks.get(&run.host).is_some_and(|streak| streak.has_other_succeeded);
-                let was_problem = streaks.get(&run.host).is_some_and(|streak| streak.was_problem);
-                streaks
-                    .insert(run.host, Streak { last: now, has_other_succeeded: is_problem, is_problem, was_problem });
+                let streak = streaks.entry(run.host).or_default();
+                streak.last = now;
+                streak.is_problem = streak.has_other_succeeded;
             }
         }
     }
@@ -372,7 +404,7 @@ impl<'a> Model<'a> {
         [
             (Obligation::of([has_failed; 2]), Reason::Failure),
             (Obligation::of([0, 1].map(|reading| self.failing_host(reading, now).is_some())), Reason::Host),
-            (self.overdue(now), Reason::Overdue),
+            (self.overdue(now).max(self.debt.map_or(Obligation::MustNot, |debt| debt.alarm)), Reason::Overdue),
             (Obligation::of([is_kept && self.versions().count() == 1, may_be_kept]), Reason::MissedPeriod),
             (Obligation::of([is_stuck; 2]), Reason::Stuck),
         ]
@@ -424,8 +456,14 @@ impl<'a> Model<'a> {
         let attempts = self.starts.iter().rev().take_while(|start| **start >= begins).count();
         let done = self.done_by_line.get(line.options.as_str());
         let is_catching_up = line.has_cron() && done.is_none() && launched > begins + PUNCTUAL;
-        // A new crontab line catches up only what the old line has failed to do.
-        let is_done = done.is_some_and(|done| *done >= begins) || is_catching_up && !self.has_failed;
+        // A new crontab line catches up what the old line has failed to do or has missed. The missed run belongs to
+        // the nearest time of the new line.
+        let is_owed = self.debt_at(line, launched).is_some_and(|debt| periods.nearest(debt.time) <= begins);
+        // On a key without records, it also catches up a daily run that is not yet overdue.
+        let is_in_time = line.overdue_after.is_some_and(|limit| launched <= begins + limit);
+        let may_be_lost = self.done_by_line.is_empty() && is_in_time && line.intervals[0] <= DAY;
+        let is_new = is_catching_up && !self.has_failed && !is_owed && !may_be_lost;
+        let is_done = done.is_some_and(|done| *done >= begins) || is_new;
         !is_done && line.attempts.is_none_or(|most| attempts < most)
     }
 }

@@ -297,9 +297,16 @@ impl Draw {
 
     /// Whether the crontab has a mistake: two jobs without names take each other's IDs.
     pub(super) fn has_shared_ids(&self) -> bool {
-        let [first, second] = &self.jobs[..] else { return false };
-        let have_same_periods = self.style != Style::Cron || first.line.offset == second.line.offset;
-        self.style.is_once() && have_same_periods && first.line.name.is_none() && second.line.name.is_none()
+        self.style.is_once() && self.has_two_unnamed_jobs() && self.has_one_schedule()
+    }
+
+    pub(super) fn has_two_unnamed_jobs(&self) -> bool {
+        self.jobs.iter().filter(|job| job.line.name.is_none()).count() == 2
+    }
+
+    /// Whether the jobs' options name the same times, or none.
+    pub(super) fn has_one_schedule(&self) -> bool {
+        !self.style.has_cron() || self.jobs.iter().all(|job| job.line.offset == self.jobs[0].line.offset)
     }
 
     pub(super) fn has_separate_hosts(&self) -> bool {

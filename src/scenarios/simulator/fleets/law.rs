@@ -5,10 +5,12 @@
 //! - No period's work is done twice.
 //! - No alarm is raised before something has gone wrong.
 //!
-//! An alarm is a problem in `status`, or a run that rlock refuses.
+//! An alarm is a problem in `status`, or a run that rlock refuses. `lookalikes.rs` has all exceptions.
 
-use super::super::calendar::{HOUR, MINUTE};
-use super::draw::{Draw, PERIODS, Part, Style, Trouble, Unit};
+mod lookalikes;
+
+use super::super::calendar::MINUTE;
+use super::draw::{Draw, PERIODS, Trouble};
 use super::history::{History, LOOKS, Start, StartResult, shown};
 
 pub(super) struct Violation {
@@ -72,40 +74,18 @@ impl Law<'_> {
         }
     }
 
-    /// Whether a healthy fleet may raise an alarm, because nobody can tell it from an unhealthy fleet.
-    fn looks_unhealthy(&self, at: u64) -> bool {
-        let Some(change) = self.draw.change.as_ref().filter(|change| change.at < at) else { return false };
-
-        // A job that has moved from the 1st to the 10th looks dead until its new line has started.
-        change.part == Part::Time && !self.starts(change.job).any(|start| (change.at..at).contains(&start.at))
-    }
-
     fn no_repeat(&self, job: usize, period: usize) -> Result<(), Violation> {
         let works: Vec<_> = self.starts_with(StartResult::Worked, job, period).collect();
-        match works.windows(2).find(|pair| !self.may_repeat(pair[0], pair[1])) {
+        match works.windows(2).find(|pair| self.draw.style.is_once() && !self.looks_undone(pair[0], pair[1])) {
             Some(pair) => self.violation(pair[1].at, job, period, "is done twice"),
             None => Ok(()),
         }
     }
 
-    fn may_repeat(&self, first: &Start<'_>, second: &Start<'_>) -> bool {
-        let Draw { unit, style, change, .. } = self.draw;
-        let scheduled = unit.beginning(second.period) + second.line.offset;
-        if !style.is_once() {
-            return true;
-        }
-        // An empty store cannot know that the work is done. Even so, no month is caught up.
-        if self.emptied().is_some_and(|emptied| (first.at..second.at).contains(&emptied)) {
-            return *unit == Unit::Day || *style != Style::Cron || second.at <= scheduled + 30 * MINUTE;
-        }
-        // At 03:00 the job is moved from 02:00 to 04:00. It runs again, as under cron.
-        first.line.offset != second.line.offset && change.as_ref().is_some_and(|change| change.at < scheduled)
-    }
-
     fn no_silent_loss(&self, job: usize, period: usize) -> Result<(), Violation> {
         let unit = self.draw.unit;
         let Some(due) = self.due(job, period) else { return Ok(()) };
-        let deadline = self.deadline(period);
+        let deadline = self.deadline(period + self.periods_of_doubt(job, period));
         if deadline > unit.beginning(PERIODS.end) || self.starts_with(StartResult::Worked, job, period).count() > 0 {
             return Ok(());
         }
@@ -115,7 +95,7 @@ impl Law<'_> {
         let is_shown = self.history.alarms.iter().any(|at| (last_look..deadline).contains(at));
         let is_refused =
             self.starts(job).any(|start| start.result == StartResult::Refused && (due..deadline).contains(&start.at));
-        if is_shown || is_refused || self.looks_healthy(job, due, deadline) {
+        if is_shown || is_refused || self.looks_healthy(job, period, due..deadline) {
             return Ok(());
         }
         self.violation(deadline, job, period, "is not done, and raises no alarm")
@@ -140,23 +120,9 @@ impl Law<'_> {
         unit.beginning(pauses.map(|pause| unit.period_at(pause.end)).fold(period, usize::max) + 2)
     }
 
-    /// Whether work that was `due` may stay undone in silence, because nobody can tell the fleet from a healthy fleet.
-    fn looks_healthy(&self, job: usize, due: u64, deadline: u64) -> bool {
-        let draw = self.draw;
-
-        // On an empty store, a job that first starts when it is already overdue looks like a new job.
-        if let Some(emptied) = self.emptied().filter(|emptied| *emptied < deadline) {
-            let in_time = emptied..due + draw.overdue_after.unwrap_or(HOUR);
-            if !self.starts(job).any(|start| start.result != StartResult::Lost && in_time.contains(&start.at)) {
-                return true;
-            }
-        }
-        false
-    }
-
     fn no_hidden_host(&self, job: usize, period: usize) -> Result<(), Violation> {
         let unit = self.draw.unit;
-        if self.draw.has_pods || period < PERIODS.start + 2 || period + 1 == PERIODS.end {
+        if self.draw.has_pods || self.has_mixed_hosts() || period < PERIODS.start + 2 || period + 1 == PERIODS.end {
             return Ok(());
         }
         let failure =
