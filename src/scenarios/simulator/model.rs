@@ -186,7 +186,9 @@ impl<'a> Model<'a> {
         }
         let time = self.next_time(old).unwrap_or(old.line.periods()?.latest(old.since));
         let alarm = Obligation::of([true, self.is_overdue(old, Reading::Lenient, launched)]);
-        (line.periods().is_some() && time <= launched).then_some(Debt { time, alarm })
+        // A daily job that becomes a weekly job on Tuesday has done the week's work on Monday.
+        let done = self.success.and_then(|(run, _)| Some(run.line.periods()?.latest(run.launched)));
+        (time <= launched && done < Some(line.periods()?.nearest(time))).then_some(Debt { time, alarm })
     }
 
     fn note_done(&mut self, line: &'a Line, launched: u64) {
