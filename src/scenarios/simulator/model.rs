@@ -403,10 +403,13 @@ impl<'a> Model<'a> {
         let is_stuck = self.stuck_at().is_some_and(|at| now > at);
         // An edit ends the alarm of a missed period.
         let [is_kept, may_be_kept] = self.kept_overdue.map(|until| now < until);
+        // A job that is making up its missed run need not be overdue.
+        let debt = self.debt.map_or(Obligation::MustNot, |debt| debt.alarm);
+        let debt = if self.running.is_some() { debt.min(Obligation::May) } else { debt };
         [
             (Obligation::of([has_failed; 2]), Reason::Failure),
             (Obligation::of([0, 1].map(|reading| self.failing_host(reading, now).is_some())), Reason::Host),
-            (self.overdue(now).max(self.debt.map_or(Obligation::MustNot, |debt| debt.alarm)), Reason::Overdue),
+            (self.overdue(now).max(debt), Reason::Overdue),
             (Obligation::of([is_kept && self.versions().count() == 1, may_be_kept]), Reason::MissedPeriod),
             (Obligation::of([is_stuck; 2]), Reason::Stuck),
         ]

@@ -1,11 +1,11 @@
-//! The exceptions to the law: fleets that rlock cannot tell from others, for which the opposite answer is right.
-//! `--name` removes most of them.
+//! The exceptions to the law: fleets whose hosts and command lines look like those of other fleets, for which the
+//! opposite answer is right. `--name` removes most of them.
 
 use std::ops::Range;
 
 use super::Law;
 use crate::scenarios::simulator::calendar::MINUTE;
-use crate::scenarios::simulator::fleets::draw::{Draw, Part, Style, Unit, Varying};
+use crate::scenarios::simulator::fleets::draw::{Draw, Part, Style, Trouble, Unit, Varying};
 use crate::scenarios::simulator::fleets::history::{Start, StartResult};
 
 impl Law<'_> {
@@ -29,12 +29,12 @@ impl Law<'_> {
             // `backup 7` at 02:00 and then `backup 8` at 03:00 look like two jobs, of which the first has died.
             Part::Time | Part::Name => is_unnamed && self.has_unique_lines(),
             // No pod has gone from `backup` to `new-backup`, so a canary among pods looks like a second job.
-            Part::Program => is_unnamed && change.canary.is_some() && (self.draw.has_pods || self.is_brief_canary()),
-            Part::Arguments => false,
+            Part::Program if self.draw.has_pods => is_unnamed && change.canary.is_some(),
+            Part::Program | Part::Arguments => is_unnamed && self.is_brief_canary(),
         }
     }
 
-    /// Whether the canary has started both programs in one period, and both again in the next, as two jobs do.
+    /// Whether the canary has started both lines in one period, and both again in the next, as two jobs do.
     fn is_brief_canary(&self) -> bool {
         let Some(change) = &self.draw.change else { return false };
         let has_both = |period| {
@@ -75,23 +75,24 @@ impl Law<'_> {
                 return true;
             }
         }
-        // `make backup 7` fails or is skipped, and `make prune 8` succeeds. So do two versions of one job.
-        if self.has_unique_lines()
-            && draw.has_two_unnamed_jobs()
-            && (draw.has_shared_program || self.has_failed(job, period))
-        {
-            return true;
-        }
-        if !draw.has_shared_ids() {
-            return false;
-        }
-        // `make backup` on web1 and `make prune` on web4 look like one job whose arguments differ from host to host.
-        if draw.has_shared_program && (draw.has_pods || draw.has_separate_hosts()) && !self.has_failed(job, period) {
-            return true;
+        if self.has_failed(job, period) {
+            // `make backup 7` fails, and `make prune 8` succeeds. So do two versions of a job, or a typo and its cure.
+            let looks_cured =
+                draw.has_shared_program || draw.has_shared_ids() || draw.span_of(Trouble::MissingJob).is_some();
+            if looks_cured && draw.has_two_unnamed_jobs() && self.has_unique_lines() {
+                return true;
+            }
+        } else if draw.has_shared_ids() && draw.has_shared_program {
+            // No host is skipped twice for the same line of its own, just as if one job's arguments varied.
+            let has_racing_lines = draw.has_races && draw.varying == Some(Varying::ByHost) && draw.style != Style::Id;
+            let has_unique_lines = self.has_unique_lines() && draw.style != Style::Id;
+            if draw.has_pods || draw.has_separate_hosts() || has_racing_lines || has_unique_lines {
+                return true;
+            }
         }
         // A line that loses a single period to another looks like an edit.
         let is_done_next = self.starts_with(StartResult::Worked, job, period + 1).count() > 0;
-        is_done_next && (draw.style != Style::Id || self.has_failed(job, period))
+        draw.has_shared_ids() && is_done_next && (draw.style != Style::Id || self.has_failed(job, period))
     }
 
     fn has_failed(&self, job: usize, period: usize) -> bool {
@@ -100,14 +101,14 @@ impl Law<'_> {
 
     /// By how many periods the alarm for the work of `period` may be late.
     pub(super) fn periods_of_doubt(&self, job: usize, period: usize) -> usize {
-        if !self.draw.has_two_unnamed_jobs() || !self.has_failed(job, period) {
-            return 0;
-        }
-        let starts: Vec<_> = self.starts(job).filter(|start| (period..period + 3).contains(&start.period)).collect();
+        let draw = self.draw;
+        let has_failed = draw.has_two_unnamed_jobs() && self.has_failed(job, period);
         // Lines that fail together on several hosts look like an outage, until their third time.
-        let is_joint = self.draw.varying == Some(Varying::ByHost) && self.draw.jobs[job].hosts.len() > 1;
-        // An edit of a failing line looks like its cure, so the count begins again.
-        let is_edited = starts.iter().any(|start| start.line != starts[0].line);
+        let is_joint = has_failed && draw.varying == Some(Varying::ByHost) && draw.jobs[job].hosts.len() > 1;
+        // An edit of a line that fails or loses its ID looks like the cure, so the count begins again.
+        let starts: Vec<_> = self.starts(job).filter(|start| (period..period + 3).contains(&start.period)).collect();
+        let is_edited =
+            (has_failed || draw.has_shared_ids()) && starts.iter().any(|start| start.line != starts[0].line);
         usize::from(is_joint) + 2 * usize::from(is_edited)
     }
 
