@@ -71,7 +71,11 @@ impl Product {
             self.holder = Some(id);
             return Outcome { has_started: true, is_done: false, is_blocked: false, mail };
         }
-        assert_eq!(progress, Progress::Exited(0), "a healthy crontab is refused: {mail}");
+        // Two command lines that take turns are two jobs.
+        assert!(
+            progress == Progress::Exited(0) || self.has(Bug::OtherArguments),
+            "a healthy crontab is refused: {mail}"
+        );
         let is_done = self.times_found_done() > done_before;
         Outcome { has_started: false, is_done, is_blocked: !is_done && self.holder.is_some(), mail }
     }
