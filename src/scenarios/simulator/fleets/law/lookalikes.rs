@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::Law;
 use crate::scenarios::simulator::calendar::MINUTE;
-use crate::scenarios::simulator::fleets::draw::{Draw, Part, Style, Trouble, Unit, Varying};
+use crate::scenarios::simulator::fleets::draw::{Draw, Part, Style, Unit, Varying};
 use crate::scenarios::simulator::fleets::history::{Start, StartResult};
 
 impl Law<'_> {
@@ -75,18 +75,10 @@ impl Law<'_> {
                 return true;
             }
         }
-        if self.has_failed(job, period) {
-            // `make backup 7` fails, and `make prune 8` succeeds. So do two versions of a job, or a typo and its cure.
-            let looks_cured =
-                draw.has_shared_program || draw.has_shared_ids() || draw.span_of(Trouble::MissingJob).is_some();
-            if looks_cured && draw.has_two_unnamed_jobs() && self.has_unique_lines() {
-                return true;
-            }
-        } else if draw.has_shared_ids() && draw.has_shared_program {
-            // No host is skipped twice for the same line of its own, just as if one job's arguments varied.
+        if draw.has_shared_ids() && draw.has_shared_program && !self.has_failed(job, period) {
+            // No host is skipped twice for the same line of its own, just as if one job's arguments varied by host.
             let has_racing_lines = draw.has_races && draw.varying == Some(Varying::ByHost) && draw.style != Style::Id;
-            let has_unique_lines = self.has_unique_lines() && draw.style != Style::Id;
-            if draw.has_pods || draw.has_separate_hosts() || has_racing_lines || has_unique_lines {
+            if draw.has_pods || draw.has_separate_hosts() || has_racing_lines {
                 return true;
             }
         }
@@ -104,7 +96,8 @@ impl Law<'_> {
         let draw = self.draw;
         let has_failed = draw.has_two_unnamed_jobs() && self.has_failed(job, period);
         // Lines that fail together on several hosts look like an outage, until their third time.
-        let is_joint = has_failed && draw.varying == Some(Varying::ByHost) && draw.jobs[job].hosts.len() > 1;
+        let do_hosts_differ = draw.varying == Some(Varying::ByHost) || self.has_unique_lines();
+        let is_joint = has_failed && do_hosts_differ && draw.jobs[job].hosts.len() > 1;
         // An edit of a line that fails or loses its ID looks like the cure, so the count begins again.
         let starts: Vec<_> = self.starts(job).filter(|start| (period..period + 3).contains(&start.period)).collect();
         let is_edited =
