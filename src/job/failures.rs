@@ -181,7 +181,7 @@ impl<'a> Success<'a> {
     }
 
     /// Whether the success makes up for a run that was `refused` for lack of a name. `has_same_program` is whether that
-    /// run's own program had taken its ID.
+    /// run's own program had taken its period.
     fn cures_refusal_of(&self, refused: &Owner, has_same_program: bool) -> bool {
         let Some(own) = self.entry.and_then(LogEntry::owner) else { return false };
 

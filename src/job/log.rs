@@ -336,7 +336,7 @@ impl LogEntry {
         self.with_field(OWED, is_owed.then_some(true))
     }
 
-    /// Whether the run was refused for another command line of its own program.
+    /// Whether the run was refused its period for another command line of its own program.
     pub(super) fn has_same_program(&self) -> bool {
         self.field(SAME_PROGRAM) == Some(true)
     }

@@ -55,7 +55,7 @@ pub(super) struct Reporter {
     marked: Vec<JobSchedule>,
     /// Whether the run has skipped a period that stays owed.
     is_owed: bool,
-    /// Whether the run was refused for another command line of its own program.
+    /// Whether the run was refused its period for another command line of its own program.
     has_same_program: bool,
 }
 

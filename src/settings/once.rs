@@ -99,8 +99,10 @@ pub(super) fn add_checksums(run: &mut RunSettings, started: Duration) {
         return;
     }
     let invocation = run.once.as_ref().map_or_else(|| invocation(None, started), |once| once.invocation.clone());
-    (run.command_checksum, run.words_checksum) =
-        (Some(invocation.command_checksum(&args)), invocation.words_checksum(&args));
+    let (checksum, words) = (invocation.command_checksum(&args), invocation.words_checksum(&args));
+    run.has_clock_part = run.once.is_some() && words.is_some() && invocation.has_clock_part(&args);
+    run.command_checksum = Some(checksum);
+    run.words_checksum = words;
 }
 
 fn invocation(period: Option<&Period>, started: Duration) -> Invocation {

@@ -125,6 +125,8 @@ pub struct RunSettings {
     pub(crate) command_checksum: Option<u16>,
     /// A checksum of the arguments that last, if others may change from run to run.
     pub(crate) words_checksum: Option<u16>,
+    /// Under `--once`, whether an argument may have the present hour, day or weekday.
+    pub(crate) has_clock_part: bool,
     /// Why the run must end before it asks for a lock.
     pub(crate) refusal: Option<Refusal>,
 }
@@ -237,6 +239,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         wait_warning: None,
         command_checksum: None,
         words_checksum: None,
+        has_clock_part: false,
         refusal: None,
     })
 }

@@ -34,7 +34,7 @@ macro_rules! stored_fields {
 // This order is part of the format.
 stored_fields! {
     host pid user cmd label
-    expect_ms due_ms timetable schedule zone overdue_after_ms own_ttl backfill ahead args words
+    expect_ms due_ms timetable schedule zone overdue_after_ms own_ttl backfill ahead args words dated
     overdue_ms warn_held_ms may_hold_ms
     acquired freeze machine boot ci_job pause_at_most_ms
     once once_name once_per

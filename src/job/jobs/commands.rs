@@ -99,6 +99,6 @@ impl Commands {
     pub(in crate::job) fn is_line_of_host(&self, run: &Run<'_>) -> bool {
         let (LastPeriods { earlier, present }, host) = (&self.periods, run.host());
         let lines = if present.lines_of(&host).is_empty() { earlier.lines_of(&host) } else { present.lines_of(&host) };
-        CommandLine::of(run).is_some_and(|line| lines == [line])
+        matches!((lines, CommandLine::of(run)), ([only], Some(line)) if only.has_checksum_of(&line))
     }
 }

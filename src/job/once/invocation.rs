@@ -14,6 +14,8 @@ use crate::job::schedule::period::Interval;
 /// Common `date` formats for timestamps in a command line. Each format is listed before any format that is a part of
 /// it.
 const CLOCK_FORMS: [&str; 9] = ["%s", "%F", "%Y%m%d", "%T", "%H-%M-%S", "%H%M%S", "%R", "%H-%M", "%H%M"];
+/// The `date` formats for a part of the date or time. They are too short to be told from another number or word.
+const CLOCK_PARTS: [&str; 9] = ["%H", "%I", "%M", "%d", "%j", "%u", "%w", "%a", "%A"];
 /// How many seconds before rlock's start the shell may have expanded a `$(date)` in the command line.
 const LONGEST_LAUNCH_SECS: i64 = 2;
 
@@ -54,6 +56,17 @@ impl Invocation {
         words.has_others.then(|| words.checksum())
     }
 
+    /// Whether `args` may have a part of the present date or time, as in `backup-$(date +%H).tar`.
+    pub(crate) fn has_clock_part(&self, args: &[&[u8]]) -> bool {
+        let given = || args.iter().map(|arg| String::from_utf8_lossy(arg).into()).collect();
+        let words: Vec<String> = self.without_clock(args).unwrap_or_else(given);
+        let readings = self.readings(&CLOCK_PARTS);
+        words.iter().any(|word| {
+            let numbers = word.split(|it: char| !it.is_ascii_digit());
+            numbers.chain(word.split(|it: char| !it.is_alphabetic())).any(|part| readings.iter().any(|it| it == part))
+        })
+    }
+
     /// Whether the `id` of `--once` names a period that is over.
     pub(crate) fn is_backfill(&self, id: &str) -> bool {
         self.cadence.is_none() && Interval::named(id, &self.zone).is_some_and(|period| period.end <= self.now)
@@ -76,14 +89,7 @@ impl Invocation {
     /// occurrence.
     fn without_clock(&self, args: &[&[u8]]) -> Option<Vec<String>> {
         let given: Vec<String> = args.iter().map(|arg| String::from_utf8_lossy(arg).into()).collect();
-        let instants =
-            (0..=LONGEST_LAUNCH_SECS).filter_map(|secs| self.now.checked_sub(SignedDuration::from_secs(secs)).ok());
-        let times: Vec<_> = instants
-            .flat_map(|at| [self.zone.clone(), TimeZone::UTC].map(|zone| ZonedDateTime::new(at, zone)))
-            .collect();
-        let readings: LazyCell<Vec<_>, _> = LazyCell::new(|| {
-            CLOCK_FORMS.iter().flat_map(|form| times.iter().map(move |time| time.strftime(form).to_string())).collect()
-        });
+        let readings = LazyCell::new(|| self.readings(&CLOCK_FORMS));
         let mut words = given.clone();
         for word in words.iter_mut().filter(|word| word.contains(|c: char| c.is_ascii_digit())) {
             for reading in readings.iter() {
@@ -93,5 +99,15 @@ impl Invocation {
             }
         }
         (words != given).then_some(words)
+    }
+
+    /// What `date` may have printed in these `forms` just before rlock's start, in local time or in UTC.
+    fn readings(&self, forms: &[&str]) -> Vec<String> {
+        let instants =
+            (0..=LONGEST_LAUNCH_SECS).filter_map(|secs| self.now.checked_sub(SignedDuration::from_secs(secs)).ok());
+        let times: Vec<_> = instants
+            .flat_map(|at| [self.zone.clone(), TimeZone::UTC].map(|zone| ZonedDateTime::new(at, zone)))
+            .collect();
+        forms.iter().flat_map(|form| times.iter().map(move |time| time.strftime(form).to_string())).collect()
     }
 }

@@ -7,9 +7,13 @@ const TEMPORARY: [&str; 2] = ["/tmp/", "/dev/shm/"];
 /// How `mktemp` begins a name, in any directory.
 const MKTEMP: &str = "tmp.";
 
+/// The names that `date` prints. Their first three letters count too.
+const DATE_NAMES: &str = "Monday Tuesday Wednesday Thursday Friday Saturday Sunday January February March April May June \
+                          July August September October November December";
+
 /// The arguments of a command, without its program.
 pub(super) struct Words {
-    /// Those without a digit that are no path of a temporary file.
+    /// Those without a digit or the name of a day or month, that are no path of a temporary file.
     lasting: Vec<String>,
     pub(super) has_others: bool,
 }
@@ -40,9 +44,14 @@ fn takes_line(option: &[u8]) -> bool {
     matches!(option, [b'-', letters @ .., b'c'] if letters.iter().all(u8::is_ascii_alphabetic))
 }
 
+fn is_date_name(letters: &str) -> bool {
+    DATE_NAMES.split(' ').any(|name| letters == name || letters == &name[..3])
+}
+
 fn may_change(word: &str, temp_dir: &str) -> bool {
     let temp_dir = temp_dir.trim_end_matches('/');
     word.contains(|it: char| it.is_ascii_digit())
+        || word.split(|it: char| !it.is_alphabetic()).any(is_date_name)
         || TEMPORARY.iter().any(|directory| word.contains(directory))
         || !temp_dir.is_empty() && word.contains(&format!("{temp_dir}/"))
         || word.split(['/', '=']).any(|name| name.starts_with(MKTEMP))
@@ -62,6 +71,7 @@ mod tests {
     fn only_lasting_arguments_count() {
         let line = ["/ci/a/make", "-f", "/scratch/xY", "--log=/var/tmp/xY", "./tmp.aBc", "build 7 by ann", "/srv/app"];
         assert_eq!(words(&line, "/scratch/"), ["-f", "/srv/app"]);
+        assert_eq!(words(&["tar", "backup-Mon.tar", "Monitor", "March"], ""), ["Monitor"]);
         assert_eq!(words(&["make", "/srv/app"], "/"), ["/srv/app"]);
         assert_eq!(words(&["make deploy V=7 >/tmp/out"], ""), ["deploy"]);
         assert_eq!(words(&["sh", "-c", "make deploy V=7"], ""), ["-c", "make", "deploy"]);

@@ -141,8 +141,10 @@ fn public_part(entry: &LogEntry) -> LogEntry {
     let owner = Owner {
         // A word that was not found may be anything, even a password.
         cmd: if entry.is_not_found() { None } else { owner.cmd },
-        // `words` stays private, since two checksums would make a secret argument easier to guess.
         args: owner.args,
+        // A second checksum would make a secret argument easier to guess. So all dated lines count as one.
+        words: owner.dated.then_some(0),
+        dated: owner.dated,
         once: owner.once,
         once_name: owner.once_name,
         once_per: owner.once_per,

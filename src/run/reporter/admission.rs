@@ -57,7 +57,9 @@ impl Reporter {
 
     /// Reports that `--once` fails the run, for its key at `index`.
     pub(in crate::run) fn objected(&mut self, keys: &[Key], index: usize, objection: &Objection) {
-        self.has_same_program = objection.has_same_program();
+        // After a refused retry of `--once v7`, the program's next success may end the failure. A second job would be
+        // refused again right after it.
+        self.has_same_program = matches!(objection, Objection::TakenPeriod(rival) if rival.has_same_program);
         self.not_admitted(&keys[index], &OnceNotice::Objected(objection, keys));
     }
 

@@ -11,9 +11,10 @@ use crate::job::{MOST_PROGRAMS, Run, is_default};
 /// How many hosts are followed in each period. Further hosts show no second line and no rollout.
 const MOST_FOLLOWED_HOSTS: usize = 64;
 
-/// A program, the checksum of its command line, and that of its lasting words.
+/// A program, the checksum of its command line, that of its lasting words, and whether it was *dated*: an argument may
+/// have had the hour, day or weekday of its start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct CommandLine(pub(super) String, u64, u64);
+pub(super) struct CommandLine(pub(super) String, u64, u64, bool);
 
 /// The present period, and the one before it in which the job was started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,11 +42,12 @@ impl CommandLine {
     /// `None` for `true`, which only marks a period as done.
     pub(super) fn of(run: &Run<'_>) -> Option<Self> {
         let args = run.owner.args?;
-        Some(Self(run.owner.cmd.clone().filter(|program| program != MARK)?, args, run.owner.words.unwrap_or(args)))
+        let program = run.owner.cmd.clone().filter(|program| program != MARK)?;
+        Some(Self(program, args, run.owner.words.unwrap_or(args), run.owner.dated))
     }
 
-    fn has_checksum_of(&self, other: &Self) -> bool {
-        self == other
+    pub(super) fn has_checksum_of(&self, other: &Self) -> bool {
+        (&self.0, self.1) == (&other.0, other.1)
     }
 
     fn has_words_of(&self, other: &Self) -> bool {
@@ -84,7 +86,7 @@ impl PeriodCommands {
         {
             lines.remove(repeat);
         }
-        if lines.len() < MOST_PROGRAMS && !lines.contains(line) {
+        if lines.len() < MOST_PROGRAMS && !lines.iter().any(|other| other.has_checksum_of(line)) {
             lines.push(line.clone());
         }
     }
@@ -94,6 +96,12 @@ impl PeriodCommands {
         let position = |line| self.lines_of(host).iter().position(|it| is_like(it, line));
         let (one, other) = (position(one)?, position(other)?);
         (one != other).then_some(one < other)
+    }
+
+    /// Whether `host` has started both `lines` with a part of the date or time, and they differ in no lasting word.
+    fn may_differ_by_clock(&self, host: &str, lines: [&CommandLine; 2]) -> bool {
+        let is_dated = |line: &&CommandLine| self.lines_of(host).iter().any(|it| it.has_checksum_of(line) && it.3);
+        lines[0].has_words_of(lines[1]) && lines.iter().all(is_dated)
     }
 }
 
@@ -113,6 +121,10 @@ impl LastPeriods {
 
     /// The [order](PeriodCommands::order) of two lines of `host` in each period.
     fn orders(&self, host: &str, lines: [&CommandLine; 2], is_like: Likeness) -> Option<[bool; 2]> {
+        // `backup-$(date +%H).tar` is one line, although each of its hours comes back every day.
+        if self.earlier.may_differ_by_clock(host, lines) && self.present.may_differ_by_clock(host, lines) {
+            return None;
+        }
         Some([self.earlier.order(host, lines, is_like)?, self.present.order(host, lines, is_like)?])
     }
 

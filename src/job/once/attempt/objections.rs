@@ -40,12 +40,6 @@ pub struct Rival {
     pub(crate) has_same_program: bool,
 }
 
-impl Objection {
-    pub(crate) fn has_same_program(&self) -> bool {
-        matches!(self, Self::TakenId(rival) | Self::TakenPeriod(rival) if rival.has_same_program)
-    }
-}
-
 impl Attempt {
     pub(crate) fn on_clocks(&mut self, clocks: WallClocks) {
         self.clocks = Some(clocks);
