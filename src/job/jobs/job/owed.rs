@@ -2,6 +2,7 @@
 
 use super::Job;
 use crate::job::jobs::owed::{OwedCause, OwedRun};
+use crate::job::schedule::due::Due;
 use crate::job::{Cause, JobSchedule, OncePer, Run, RunResult, RunVerdict};
 
 impl Job {
@@ -43,7 +44,7 @@ impl Job {
     fn first_open_ms(&self, once_per: &OncePer) -> Option<u64> {
         let scheduled_ms = match self.last_done_period(once_per) {
             Some(period) => period.end_ms(),
-            None => once_per.at(self.due.map_or(self.expected.at_ms, |due| due.next_ms()))?.start_ms(),
+            None => once_per.at(self.due.map_or(self.expected.at_ms, Due::next_ms))?.start_ms(),
         };
         let by_hand = self.caught_up_ms().and_then(|at_ms| once_per.at(at_ms));
         let by_id = self.last_manual_period().map(|(period, _)| period);
