@@ -108,6 +108,7 @@ pub(super) struct StoreWorker {
 }
 
 /// A message from a worker to the main thread.
+#[expect(clippy::large_enum_variant, reason = "a run gets only a few, and its queries one at a time")]
 pub(super) enum WorkerMessage {
     Event {
         member: MemberId,

@@ -172,7 +172,8 @@ impl<'a> History<'a> {
         };
         let quoted = words.into_iter().map(|word| if word.contains(' ') { format!("'{word}'") } else { word });
         let mail = output.lines().next().map(|mail| format!(": {mail}")).unwrap_or_default();
-        self.lines.push((start.at, format!("{host}$ {}{braces} => {outcome}{mail}", Vec::from_iter(quoted).join(" "))));
+        self.lines
+            .push((start.at, format!("{host}$ {}{braces} => {outcome}{mail}", quoted.collect::<Vec<_>>().join(" "))));
         result
     }
 
@@ -220,7 +221,7 @@ impl<'a> History<'a> {
             detail if detail.is_empty() => text(row, "state"),
             detail => format!("{}: {detail}", text(row, "state")),
         });
-        self.lines.push((at, format!("status => {}", Vec::from_iter(rows).join(" | "))));
+        self.lines.push((at, format!("status => {}", rows.collect::<Vec<_>>().join(" | "))));
     }
 
     /// The history up to `until` as a scenario of the table, which expects what rlock has done.
