@@ -15,6 +15,7 @@ mod claim_output;
 pub(crate) mod command;
 mod context;
 mod emptied_stdout;
+mod emptied_warning;
 mod enclosing;
 mod ending;
 mod event_loop;
@@ -102,7 +103,7 @@ fn supervise(
     reporter.trace_not_run(&context);
     late_log::write(&context, &summary, &reporter);
     if summary.is_skip() {
-        emptied_stdout::warn(&context, &reporter);
+        emptied_warning::warn(&context, &reporter);
     }
     reporter.finish(&context, &summary, file.unwrap_or_default());
 

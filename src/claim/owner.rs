@@ -79,9 +79,9 @@ pub struct Owner {
     /// A checksum of the arguments without a digit or a temporary file, if the command has others.
     #[serde(skip)]
     pub words: Option<u64>,
-    /// Whether the run has an ID, and an argument that may have the present hour, day or weekday.
+    /// A checksum of the present hour, day or weekday, if the run has an ID, and an argument may have them.
     #[serde(skip)]
-    pub dated: bool,
+    pub dated: Option<u64>,
     /// With --overdue-after, when its job is overdue if nothing else is known of the job.
     #[serde(skip)]
     pub overdue_ms: Option<u64>,

@@ -57,7 +57,7 @@ impl Owner {
             ahead: run.once.as_ref().is_some_and(|once| once.invocation.is_ahead(&once.work.id)),
             args: run.command_checksum.map(Into::into),
             words: run.words_checksum.map(Into::into),
-            dated: run.has_clock_part,
+            dated: run.clock_parts.map(Into::into),
             overdue_ms: run.timetable.as_ref().and_then(|timetable| timetable.first_limit_ms(run.launched_ms)),
             warn_held_ms: run.warn_held.map(crate::clock::ms),
             may_hold_ms: run.is_meant_to_end().then(|| run.max_runtime.map_or(0, crate::clock::ms)),

@@ -1,25 +1,19 @@
 //! Notices `rlock run … > FILE`, where a skipped run destroys the output of the last real run.
 
 use std::fs::{File, Metadata};
-use std::io::{self, IsTerminal as _, Seek as _};
+use std::io::{self, Seek as _};
 use std::os::fd::AsFd as _;
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 
-use super::context::RunContext;
-use super::reporter::Reporter;
-use crate::clock::{BootInstant, wall_ms};
 use crate::file::output::descriptor_named;
 use crate::job::LogEntry;
-use crate::job::once::ambiguity::WarningRecord;
-use crate::net::cancel::Cancel;
-use crate::report::ticked;
 use crate::settings::{ReportTarget, RunSettings};
-use crate::text::{abridged, shown};
-use crate::{sys, timing};
+use crate::sys;
+use crate::text::abridged;
 
 /// For how long after its birth a file is new. A wrapper may create it with `mktemp`, and then open it with `>`.
 const NEW_FOR: Duration = Duration::from_secs(1);
@@ -94,7 +88,7 @@ impl Redirection {
     }
 }
 
-fn stderr_metadata() -> io::Result<Metadata> {
+pub(super) fn stderr_metadata() -> io::Result<Metadata> {
     File::from(io::stderr().as_fd().try_clone_to_owned()?).metadata()
 }
 
@@ -116,53 +110,14 @@ pub(super) fn find(run: &RunSettings) -> Option<EmptiedStdout> {
     Redirection::of_stdout().ok()??.judge(SystemTime::now())
 }
 
-/// The failure to log after `summary`, if that is a skip which has destroyed an earlier run's output.
-pub(super) fn failure(context: &RunContext<'_>, summary: &LogEntry) -> Option<LogEntry> {
-    match &context.emptied_stdout {
-        Some(EmptiedStdout::Output(file)) if summary.is_skip() => Some(summary.emptying(file)),
-        _ => None,
+impl EmptiedStdout {
+    /// The failure to log after `summary`, if that is a skip which has destroyed an earlier run's output.
+    pub(super) fn failure(&self, summary: &LogEntry) -> Option<LogEntry> {
+        match self {
+            Self::Output(file) if summary.is_skip() => Some(summary.emptying(file)),
+            _ => None,
+        }
     }
-}
-
-/// Warns that this skipped run has emptied its output file. Without a terminal or `--verbose`, a job with an ID warns
-/// only once.
-pub(super) fn warn(context: &RunContext<'_>, reporter: &Reporter) {
-    let has_periods = context.run.once.as_ref().is_some_and(|once| once.period_begins_ms.is_some());
-    let file = match &context.emptied_stdout {
-        Some(EmptiedStdout::Output(file)) => format!(" ({})", shown(file, usize::MAX)),
-        // `--once-per day … > dump.log` is skipped at most ticks, so even a log is nearly always empty.
-        Some(EmptiedStdout::Doubtful) if has_periods => String::new(),
-        _ => return,
-    };
-
-    let is_terminal = io::stderr().is_terminal();
-    // Do not use up the only warning while stderr is /dev/null.
-    if !is_terminal && stderr_metadata().is_ok_and(|stderr| stderr.file_type().is_char_device()) {
-        return;
-    }
-    if is_terminal || context.settings.output.verbose || is_first_warning(context).unwrap_or(true) {
-        reporter.warning(&format!(
-            "{}: this run was skipped, but the shell has emptied the file after `>`{file}, as it will at every skip; put \
-             the redirection inside the command, as in -c 'COMMAND > FILE'",
-            ticked(context.run.keys[0].as_str())
-        ));
-    }
-}
-
-/// Writes a warning record to the store, and returns whether this run is the first to warn. `None` if unknown.
-fn is_first_warning(context: &RunContext<'_>) -> Option<bool> {
-    let RunContext { run, owner, .. } = context;
-    let member = context.members.configured().next()?;
-    let once = run.once.as_ref()?;
-    let job = context.job_note(once);
-    let words = [&job.keys, run.once_name.as_deref().unwrap_or_default(), &job.cmd, "emptied stdout"];
-    let host = owner.host.as_deref().unwrap_or_default();
-    let warning_record = WarningRecord::new(&words, member.claim, host, wall_ms(), once.work.keep);
-    let mut store = context.settings.store.open(&Cancel::new().ok()?);
-    let deadline = BootInstant::now() + timing::LONGEST_TRY;
-    let earlier = store.read_once(&member.key, &warning_record.record.id, deadline).ok()?;
-    let stored = store.offer_once(&member.key, &warning_record.record, deadline).ok()?;
-    Some(stored.claim == member.claim && !earlier.is_some_and(|earlier| warning_record.is_known_from(&earlier)))
 }
 
 #[cfg(test)]

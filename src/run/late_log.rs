@@ -10,7 +10,7 @@ use super::context::RunContext;
 use super::enclosing::OuterClaim;
 use super::members::StoreLevel;
 use super::reporter::Reporter;
-use super::{emptied_stdout, setup};
+use super::setup;
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::exit::ExitKind;
@@ -37,7 +37,7 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry, reporter: &Rep
     let mut notes: Vec<_> = unlogged(context, &summary).into_iter().map(|(key, id)| (key, own(id))).collect();
     notes.extend(context.run.keys.iter().filter_map(|key| step(context, key, &summary)));
     notes.extend(ends_of_waits(context));
-    if let Some(failure) = emptied_stdout::failure(context, &summary) {
+    if let Some(failure) = context.emptied_stdout.as_ref().and_then(|it| it.failure(&summary)) {
         notes.extend(context.run.keys.iter().filter_map(|key| Some((key, further_failure(context, key, &failure)?))));
     }
     if notes.is_empty() {

@@ -100,7 +100,7 @@ pub(super) fn add_checksums(run: &mut RunSettings, started: Duration) {
     }
     let invocation = run.once.as_ref().map_or_else(|| invocation(None, started), |once| once.invocation.clone());
     let (checksum, words) = (invocation.command_checksum(&args), invocation.words_checksum(&args));
-    run.has_clock_part = run.once.is_some() && words.is_some() && invocation.has_clock_part(&args);
+    run.clock_parts = if run.once.is_some() && words.is_some() { invocation.clock_parts(&args) } else { None };
     run.command_checksum = Some(checksum);
     run.words_checksum = words;
 }

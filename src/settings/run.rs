@@ -125,8 +125,8 @@ pub struct RunSettings {
     pub(crate) command_checksum: Option<u16>,
     /// A checksum of the arguments that last, if others may change from run to run.
     pub(crate) words_checksum: Option<u16>,
-    /// Under `--once`, whether an argument may have the present hour, day or weekday.
-    pub(crate) has_clock_part: bool,
+    /// Under `--once`, a checksum of the present hour, day or weekday, if an argument may have them.
+    pub(crate) clock_parts: Option<u16>,
     /// Why the run must end before it asks for a lock.
     pub(crate) refusal: Option<Refusal>,
 }
@@ -239,7 +239,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         wait_warning: None,
         command_checksum: None,
         words_checksum: None,
-        has_clock_part: false,
+        clock_parts: None,
         refusal: None,
     })
 }

@@ -82,6 +82,8 @@ impl JobNote {
             JobMatch::Other if other.is_mark() => None,
             JobMatch::Other => Some(Ambiguity::OtherProgram(other.cmd.clone())),
             JobMatch::Unsure => Some(Ambiguity::OtherArguments(other.cmd.clone())),
+            // The former line may have done the work before this period began.
+            JobMatch::Same if other.former.is_some() => None,
             JobMatch::Same => {
                 other.begins_ms?.checked_sub(record.at_ms).filter(|ms| *ms > TOLERATED_SKEW_MS).map(Ambiguity::Early)
             }

@@ -56,15 +56,16 @@ impl Invocation {
         words.has_others.then(|| words.checksum())
     }
 
-    /// Whether `args` may have a part of the present date or time, as in `backup-$(date +%H).tar`.
-    pub(crate) fn has_clock_part(&self, args: &[&[u8]]) -> bool {
+    /// A checksum of the parts of the present date or time that `args` may have, as in `backup-$(date +%H).tar`.
+    pub(crate) fn clock_parts(&self, args: &[&[u8]]) -> Option<u16> {
         let given = || args.iter().map(|arg| String::from_utf8_lossy(arg).into()).collect();
         let words: Vec<String> = self.without_clock(args).unwrap_or_else(given);
         let readings = self.readings(&CLOCK_PARTS);
-        words.iter().any(|word| {
-            let numbers = word.split(|it: char| !it.is_ascii_digit());
-            numbers.chain(word.split(|it: char| !it.is_alphabetic())).any(|part| readings.iter().any(|it| it == part))
-        })
+
+        let numbers = words.iter().flat_map(|word| word.split(|it: char| !it.is_ascii_digit()));
+        let names = words.iter().flat_map(|word| word.split(|it: char| !it.is_alphabetic()));
+        let parts: Vec<_> = numbers.chain(names).filter(|part| readings.iter().any(|it| it == part)).collect();
+        (!parts.is_empty()).then(|| checksum(parts.into_iter().map(str::as_bytes)))
     }
 
     /// Whether the `id` of `--once` names a period that is over.

@@ -3,7 +3,7 @@
 use super::job::checksum;
 
 /// An argument that contains one of these names a temporary file.
-const TEMPORARY: [&str; 2] = ["/tmp/", "/dev/shm/"];
+const TEMPORARY: [&str; 2] = ["/tmp/", "/shm/"];
 /// How `mktemp` begins a name, in any directory.
 const MKTEMP: &str = "tmp.";
 
@@ -30,7 +30,10 @@ impl Words {
                 words.push(arg.into());
             }
         }
-        let (others, lasting): (Vec<_>, _) = words.into_iter().skip(1).partition(|word| may_change(word, temp_dir));
+        let (others, lasting): (Vec<_>, Vec<_>) =
+            words.into_iter().skip(1).partition(|word| may_change(word, temp_dir));
+        // `sh ./deploy` is `sh deploy`.
+        let lasting = lasting.iter().map(|word| word.trim_start_matches("./").into()).collect();
         Self { lasting, has_others: !others.is_empty() }
     }
 
@@ -72,7 +75,7 @@ mod tests {
         let line = ["/ci/a/make", "-f", "/scratch/xY", "--log=/var/tmp/xY", "./tmp.aBc", "build 7 by ann", "/srv/app"];
         assert_eq!(words(&line, "/scratch/"), ["-f", "/srv/app"]);
         assert_eq!(words(&["tar", "backup-Mon.tar", "Monitor", "March"], ""), ["Monitor"]);
-        assert_eq!(words(&["make", "/srv/app"], "/"), ["/srv/app"]);
+        assert_eq!(words(&["make", "/srv/app", "./app"], "/"), ["/srv/app", "app"]);
         assert_eq!(words(&["make deploy V=7 >/tmp/out"], ""), ["deploy"]);
         assert_eq!(words(&["sh", "-c", "make deploy V=7"], ""), ["-c", "make", "deploy"]);
     }

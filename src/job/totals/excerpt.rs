@@ -143,7 +143,7 @@ fn public_part(entry: &LogEntry) -> LogEntry {
         cmd: if entry.is_not_found() { None } else { owner.cmd },
         args: owner.args,
         // A second checksum would make a secret argument easier to guess. So all dated lines count as one.
-        words: owner.dated.then_some(0),
+        words: owner.dated.map(|_| 0),
         dated: owner.dated,
         once: owner.once,
         once_name: owner.once_name,

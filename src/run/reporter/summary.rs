@@ -9,7 +9,6 @@ use crate::job::{Cause, LogEntry};
 use crate::report::metrics::run_file::{self, MeasuredRun};
 use crate::report::{Notice, ReportFile, RunNotice, RunOutcome, metrics, within};
 use crate::run::context::RunContext;
-use crate::run::emptied_stdout;
 use crate::run::ending::Ending;
 
 /// How long a hung file system may delay the exit.
@@ -115,6 +114,6 @@ fn measured(context: &RunContext<'_>, summary: &LogEntry) -> MeasuredRun {
         ..summary.clone()
     };
     let done_ms = context.state.done_at_ms().filter(|_| summary.cause() != Some(Cause::NewSchedule));
-    let emptying = emptied_stdout::failure(context, &entry);
+    let emptying = context.emptied_stdout.as_ref().and_then(|it| it.failure(&entry));
     MeasuredRun { entry, step_of: context.job(), done_ms, emptying }
 }

@@ -90,7 +90,7 @@ fn a_script_that_ends_its_own_helpers_has_succeeded() {
     let fixture = Fixture::new();
     let args = ["--once=a", "-c", "trap '' TERM; kill 0; sleep 0.1"];
     fixture.run("job", &args).under(&["setsid", "--wait"]).done().is(0, "");
-    run(&fixture, "--once=a sh -c false").assert_only_message(0, "was done");
+    run(&fixture, "--once=a sh -c false").assert_only_message(64, "was done");
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn the_lock_is_kept_until_the_success_is_written() {
     let (proxy, refuses) = refusing(&fixture, r#""done":true"#);
     let first = fixture.run("job", &["--url", &proxy.url(), "--once=a", "--ttl=6s", "-c", "echo > ran"]).start();
     fixture.written("ran");
-    let second = fixture.waiter("job", 1, &["-q", "--once=a", "echo", "again"]);
+    let second = fixture.waiter("job", 1, &["-q", "--once=a", "-c", "echo > ran 2"]);
     let held = fixture.held("job");
     until("the first lease would have expired", || fixture.inspect("job").now_ms > held.until_ms);
     assert_eq!(fixture.held("job").id, held.id);

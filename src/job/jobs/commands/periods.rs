@@ -11,10 +11,10 @@ use crate::job::{MOST_PROGRAMS, Run, is_default};
 /// How many hosts are followed in each period. Further hosts show no second line and no rollout.
 const MOST_FOLLOWED_HOSTS: usize = 64;
 
-/// A program, the checksum of its command line, that of its lasting words, and whether it was *dated*: an argument may
-/// have had the hour, day or weekday of its start.
+/// A program, and the checksums of its command line, of its lasting words, and of the hour, day or weekday of its start
+/// that an argument may have had. The last is 0 if there was none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct CommandLine(pub(super) String, u64, u64, bool);
+pub(super) struct CommandLine(pub(super) String, u64, u64, u64);
 
 /// The present period, and the one before it in which the job was started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +43,7 @@ impl CommandLine {
     pub(super) fn of(run: &Run<'_>) -> Option<Self> {
         let args = run.owner.args?;
         let program = run.owner.cmd.clone().filter(|program| program != MARK)?;
-        Some(Self(program, args, run.owner.words.unwrap_or(args), run.owner.dated))
+        Some(Self(program, args, run.owner.words.unwrap_or(args), run.owner.dated.unwrap_or(0)))
     }
 
     pub(super) fn has_checksum_of(&self, other: &Self) -> bool {
@@ -98,10 +98,11 @@ impl PeriodCommands {
         (one != other).then_some(one < other)
     }
 
-    /// Whether `host` has started both `lines` with a part of the date or time, and they differ in no lasting word.
+    /// Whether `host` has started the `lines` with different parts of the date or time, and with the same lasting words.
     fn may_differ_by_clock(&self, host: &str, lines: [&CommandLine; 2]) -> bool {
-        let is_dated = |line: &&CommandLine| self.lines_of(host).iter().any(|it| it.has_checksum_of(line) && it.3);
-        lines[0].has_words_of(lines[1]) && lines.iter().all(is_dated)
+        let started = |line| self.lines_of(host).iter().find(|it| it.has_checksum_of(line));
+        let [Some(one), Some(other)] = lines.map(started) else { return false };
+        one.has_words_of(other) && one.3 != 0 && other.3 != 0 && one.3 != other.3
     }
 }
 

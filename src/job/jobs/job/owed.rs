@@ -21,15 +21,16 @@ impl Job {
 
     fn missed_run(&self, line: &JobSchedule, run: &Run<'_>) -> Option<OwedRun> {
         let once_per = self.once_per.clone()?;
-        let (next_ms, noted_ms) = (self.first_open_ms(&once_per)?, run.entry.began_ms());
-        if run.owner.once_per.is_none() || next_ms > noted_ms || self.would_repeat(&once_per, next_ms) {
+        let (open_ms, noted_ms) = (self.first_open_ms(&once_per)?, run.entry.began_ms());
+        let next_ms = if self.would_repeat(&once_per, open_ms) { once_per.at(open_ms)?.end_ms() } else { open_ms };
+        if run.owner.once_per.is_none() || next_ms > noted_ms {
             return None;
         }
 
         let usual_ms = self.expected.overdue_at_ms(self.timed_success_ms())?;
         let (due, first_limit_ms) = self.due(None);
         let overdue_ms = first_limit_ms.unwrap_or(due.map_or(usual_ms, |due| due.overdue_at_ms(usual_ms, false)));
-        let allowance_ms = overdue_ms.saturating_sub(next_ms);
+        let allowance_ms = overdue_ms.saturating_sub(open_ms);
         Some(OwedRun { cause: OwedCause::Edited, line: line.clone(), once_per, next_ms, allowance_ms, noted_ms })
     }
 

@@ -33,7 +33,13 @@ impl Attempt {
     /// Whether `record`, which has the former line's ID, is not that of a second job.
     fn is_former(&self, record: &OnceRecord) -> bool {
         let is_manual = record.job.as_ref().is_some_and(|job| job.begins_ms.is_none() || job.is_mark());
-        self.is_own(record) != Some(false) && (is_manual || self.note.match_record(record) != JobMatch::Other)
+        let has_command = match self.note.match_record(record) {
+            JobMatch::Same => true,
+            // `invoice web2` on web2 is the same job. `make prune` on this host is not.
+            JobMatch::Unsure => record.host != self.host,
+            JobMatch::Other => false,
+        };
+        self.is_own(record) != Some(false) && (is_manual || has_command)
     }
 
     /// Returns the next request that finds out whether the former line has done the work, or that copies its success.

@@ -66,7 +66,8 @@ fn check_and_the_file_of_metrics_know_which_program_has_failed() {
 
     runs("backup", 0);
     assert!(!has_failure());
-    runs("backup", 2);
+    // The code is an argument, so a second 2 would be a line that keeps failing.
+    runs("backup", 4);
     runs("vacuum", 0).sh("rlock check db --max-age 25h").code(0);
     assert!(has_failure());
 }

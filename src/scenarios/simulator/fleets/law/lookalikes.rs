@@ -77,8 +77,7 @@ impl Law<'_> {
         }
         if draw.has_shared_ids() && draw.has_shared_program && !self.has_failed(job, period) {
             // No host is skipped twice for the same line of its own, just as if one job's arguments varied by host.
-            let has_racing_lines = draw.has_races && draw.varying == Some(Varying::ByHost) && draw.style != Style::Id;
-            if draw.has_pods || draw.has_separate_hosts() || has_racing_lines {
+            if draw.has_pods || draw.has_separate_hosts() {
                 return true;
             }
         }
