@@ -40,8 +40,7 @@ pub(crate) mod schedule;
 mod stored;
 mod totals;
 
-use self::failures::OUTLASTS_MS;
-pub(crate) use self::failures::ResolutionTimes;
+pub(crate) use self::failures::{OUTLASTS_MS, ResolutionTimes};
 pub use self::health::RetireTarget;
 pub(crate) use self::health::{
     Caveat, Configured, Deadline, Failure, Health, JobState, MOST_AHEAD_MS, MOST_FREEZE_WAIT_MS, MOST_KEPT_OPEN_MS,

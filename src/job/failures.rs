@@ -21,7 +21,8 @@ mod resolution;
 mod streaks;
 
 pub(super) use self::lines::FailedLines;
-pub(super) use self::programs::{FailedPrograms, OUTLASTS_MS};
+pub(super) use self::programs::FailedPrograms;
+pub(crate) use self::programs::OUTLASTS_MS;
 pub(crate) use self::resolution::ResolutionTimes;
 pub(super) use self::streaks::Streaks;
 use super::once::job::MARK;

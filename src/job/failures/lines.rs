@@ -57,6 +57,10 @@ impl FailedLines {
         self.success_ms.take_if(|_| is_default(&self.streaks));
     }
 
+    pub(in crate::job) fn last_failure_ms(&self) -> Option<u64> {
+        self.streaks.iter().map(|(run, _)| run.at_ms).max()
+    }
+
     /// The last failure of each line that keeps failing.
     pub(in crate::job) fn failures(&self) -> impl Iterator<Item = LogEntry> {
         self.streaks.iter().filter(|(_, is_repeated)| *is_repeated).map(|(run, _)| run)

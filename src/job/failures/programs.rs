@@ -9,7 +9,7 @@ use super::{FailureScope, Success};
 use crate::job::{History, LogEntry, MOST_PROGRAMS, make_room};
 
 /// For how long a failure outlasts the successes of other programs.
-pub(in crate::job) const OUTLASTS_MS: u64 = 24 * 3_600_000;
+pub(crate) const OUTLASTS_MS: u64 = 24 * 3_600_000;
 
 /// The last failure of each program, by its name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -57,6 +57,11 @@ impl Health<'_> {
         (has_success && !stays && !failure.is_of_host).then(|| failure.run.at_ms.saturating_add(OUTLASTS_MS))
     }
 
+    /// Whether `failure` is that of a command line which keeps failing.
+    pub(crate) fn is_of_line(&self, failure: &Failure) -> bool {
+        self.log.totals.failed_lines().any(|run| run.id == failure.run.id)
+    }
+
     /// Every failed run that the store keeps on record for the key as a whole, for one of its jobs or for a host.
     pub(super) fn stored_failures(&self) -> Vec<LogEntry> {
         [self.log.open_failures(), self.jobs.failures()].concat()

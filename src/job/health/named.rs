@@ -114,7 +114,7 @@ impl Health<'_> {
 
         let is_of_program = |it: &&LogEntry| it.result == Some(RunResult::Succeeded) && it.has_program_of(run);
         let mut logged = self.log.entries.iter().rev().filter(is_of_program);
-        let success_ms = if self.log.totals.failed_lines().any(|it| it.id == run.id) {
+        let success_ms = if self.is_of_line(failure) {
             // `make backup` keeps failing, and the successes of `make` are those of `make prune`.
             let args = |it: &LogEntry| it.owner().and_then(|owner| owner.args);
             logged.find(|it| args(it) == args(run)).map(|it| it.at_ms)

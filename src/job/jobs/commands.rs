@@ -45,13 +45,13 @@ impl Commands {
             self.skip = None;
         }
 
-        let replaced = self.replaced_program(&host, &line.0);
+        let replaced = self.replaced_program(&host, &line.program);
         self.periods.present.add(&host, &line, has_succeeded);
         let LastPeriods { earlier, present } = &self.periods;
-        if let Some(replaced) = replaced.filter(|_| present.has_program(&host, &line.0)) {
-            self.moves.add(&host, &replaced, &line.0);
+        if let Some(replaced) = replaced.filter(|_| present.has_program(&host, &line.program)) {
+            self.moves.add(&host, &replaced, &line.program);
         }
-        self.moves.review(&host, &line.0, |program| [earlier, present].map(|it| it.has_program(&host, program)));
+        self.moves.review(&host, &line.program, |program| [earlier, present].map(|it| it.has_program(&host, program)));
 
         if run.entry.is_skip() && self.periods.may_lose(&host, &line) {
             self.skip = Some(run.entry.to_json());
@@ -64,7 +64,7 @@ impl Commands {
         if present.has_program(host, program) || earlier.has_program(host, program) {
             return None;
         }
-        Some(present.lines_of(host).last().or(earlier.lines_of(host).last())?.0.clone())
+        Some(present.lines_of(host).last().or(earlier.lines_of(host).last())?.program.clone())
     }
 
     /// Whether the line of `run` has lost this period and the last to the same other line of its host.
@@ -85,7 +85,8 @@ impl Commands {
         if !has_same_order && !is_beside {
             return None;
         }
-        let has_same_program = run.owner.cmd.as_ref() == self.periods.present.done_by.as_ref().map(|winner| &winner.0);
+        let has_same_program =
+            run.owner.cmd.as_ref() == self.periods.present.done_by.as_ref().map(|winner| &winner.program);
         self.skip = None;
         Some(skip.with_cause(Some(Cause::UnnamedJob)).with_same_program(has_same_program))
     }

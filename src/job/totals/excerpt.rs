@@ -87,9 +87,9 @@ impl Excerpt {
         is_expected || !self.open_failures(now_ms).is_empty()
     }
 
-    /// Whether a command line would keep failing if it failed again.
-    pub(crate) fn has_failed_line(&self) -> bool {
-        !is_default(&self.lines)
+    /// The last failure of any command line that has not succeeded since.
+    pub(crate) fn last_failed_line_ms(&self) -> Option<u64> {
+        self.lines.last_failure_ms()
     }
 
     /// Whether the run that has ended at `at_ms` counts for one of these jobs.

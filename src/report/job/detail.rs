@@ -123,9 +123,11 @@ pub(super) fn remarks(
     let failures = health.failures().iter().filter(|failure| is_meant(&failure.line));
     // An emptied file also outlasts the success of its own program.
     let failures = failures.filter(|failure| !failure.run.is_emptying());
-    if let Some((end_ms, program)) = failures.filter_map(|it| health.end_of(it).zip(it.run.program())).max() {
+    let ends = failures.filter_map(|it| Some((health.end_of(it)?, it.run.program()?, health.is_of_line(it))));
+    if let Some((end_ms, program, is_of_line)) = ends.max() {
+        let other = if is_of_line { "command" } else { "program" };
         let (program, end) = (shown(&program, MOST_SHOWN), minute(end_ms));
-        remarks.push(format!("another command has succeeded since, so the failure of {program} ends at {end}"));
+        remarks.push(format!("another {other} has succeeded since, so the failure of {program} ends at {end}"));
     } else if matches!(state, JobState::Failing | JobState::Overdue) && health.has_stray_success() {
         let unnamed = "its command line or the ID of its period";
         remarks.push(format!("a manual run counts only with the job's --name or, if it has none, {unnamed}"));

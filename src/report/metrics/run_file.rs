@@ -21,7 +21,7 @@ use crate::claim::ClaimId;
 use crate::exit::ExitKind;
 use crate::file::output::copy_if_descriptor;
 use crate::file::{STDOUT, open_regular};
-use crate::job::{Excerpt, LogEntry};
+use crate::job::{Excerpt, LogEntry, OUTLASTS_MS};
 use crate::key::Key;
 
 /// The start of the comment that has the excerpt of each key, as JSON.
@@ -164,7 +164,11 @@ fn write_in_directory(directory: &Path, metrics: &str, key: &Key, run: &Measured
 
     replace(&file, &format!("{metrics}{}", ending(&[(key, own)], name, true, now_ms)))?;
     let is_awaited = others.awaits_success(now_ms);
-    if is_awaited || others.has_failed_line() {
+    // This job has ended the failure of a line that was not found. If that fails again, it keeps failing.
+    let is_only_memory = without_ending(&unnamed_text).is_empty();
+    let has_hidden_failure =
+        others.last_failed_line_ms().is_some_and(|at_ms| is_only_memory || now_ms < at_ms + OUTLASTS_MS);
+    if is_awaited || has_hidden_failure {
         let has_changed = others != others_before;
         // `--expect 26h -- backup` may have become `--name dump -- backup`. Its last run's gauges would only grow old.
         let last_run =

@@ -11,10 +11,32 @@ use crate::job::{MOST_PROGRAMS, Run, is_default};
 /// How many hosts are followed in each period. Further hosts show no second line and no rollout.
 const MOST_FOLLOWED_HOSTS: usize = 64;
 
-/// A program, and the checksums of its command line, of its lasting words, and of the hour, day or weekday of its start
-/// that an argument may have had. The last is 0 if there was none.
+/// The members of a run's metadata that describe its command. They are stored as an array, to save space.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct CommandLine(pub(super) String, u64, u64, u64);
+#[serde(from = "StoredLine", into = "StoredLine")]
+pub(super) struct CommandLine {
+    pub(super) program: String,
+    /// The checksum of the whole line.
+    args: u64,
+    /// The checksum of its lasting words.
+    words: u64,
+    /// The checksum of the present hour, day or weekday in its arguments, or 0.
+    dated: u64,
+}
+
+type StoredLine = (String, u64, u64, u64);
+
+impl From<StoredLine> for CommandLine {
+    fn from((program, args, words, dated): StoredLine) -> Self {
+        Self { program, args, words, dated }
+    }
+}
+
+impl From<CommandLine> for StoredLine {
+    fn from(line: CommandLine) -> Self {
+        (line.program, line.args, line.words, line.dated)
+    }
+}
 
 /// The present period, and the one before it in which the job was started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,15 +65,15 @@ impl CommandLine {
     pub(super) fn of(run: &Run<'_>) -> Option<Self> {
         let args = run.owner.args?;
         let program = run.owner.cmd.clone().filter(|program| program != MARK)?;
-        Some(Self(program, args, run.owner.words.unwrap_or(args), run.owner.dated.unwrap_or(0)))
+        Some(Self { program, args, words: run.owner.words.unwrap_or(args), dated: run.owner.dated.unwrap_or(0) })
     }
 
     pub(super) fn has_checksum_of(&self, other: &Self) -> bool {
-        (&self.0, self.1) == (&other.0, other.1)
+        self.program == other.program && self.args == other.args
     }
 
     fn has_words_of(&self, other: &Self) -> bool {
-        (&self.0, self.2) == (&other.0, other.2)
+        self.program == other.program && self.words == other.words
     }
 }
 
@@ -66,7 +88,7 @@ impl PeriodCommands {
     }
 
     pub(super) fn has_program(&self, host: &str, program: &str) -> bool {
-        self.lines_of(host).iter().any(|line| line.0 == program)
+        self.lines_of(host).iter().any(|line| line.program == program)
     }
 
     pub(super) fn add(&mut self, host: &str, line: &CommandLine, has_succeeded: bool) {
@@ -102,7 +124,7 @@ impl PeriodCommands {
     fn may_differ_by_clock(&self, host: &str, lines: [&CommandLine; 2]) -> bool {
         let started = |line| self.lines_of(host).iter().find(|it| it.has_checksum_of(line));
         let [Some(one), Some(other)] = lines.map(started) else { return false };
-        one.has_words_of(other) && one.3 != 0 && other.3 != 0 && one.3 != other.3
+        one.has_words_of(other) && one.dated != 0 && other.dated != 0 && one.dated != other.dated
     }
 }
 

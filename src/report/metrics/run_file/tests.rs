@@ -332,3 +332,15 @@ proptest! {
 fn key_and_name() -> impl Strategy<Value = (String, Option<String>)> {
     ("[a/%@]{1,3}", prop::option::of("[a@]{1,2}"))
 }
+
+#[test]
+fn a_directory_shows_a_weekly_line_that_is_never_found_beside_a_named_job() {
+    let host = Host::new("");
+    for (day, failed_hours) in [(0, &[][..]), (7, &[7 * 24])] {
+        host.write(&exit(day * 24, &job("bakcup"), 127), None);
+        host.write(&exit(day * 24 + 1, &named("dump", job("dump")), 0), None);
+        assert_eq!(host.failed_hours(), failed_hours);
+        host.write(&exit(day * 24 + 49, &named("dump", job("dump")), 0), None);
+        assert!(host.failed_hours().is_empty());
+    }
+}

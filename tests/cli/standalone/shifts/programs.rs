@@ -7,8 +7,8 @@ use super::{Shifted, ShiftedRedis, Site};
 impl<P: Shifted> Site<P> {
     /// Runs a `program` of that name, which exits with `code`.
     fn runs(&self, options: &str, program: &str, code: i32) -> &Self {
-        self.sh(&format!("ln -sf /bin/sh {program} && rlock run -k db {options} -- ./{program} -c 'exit {code}'"))
-            .code(code);
+        let run = format!("CODE={code} rlock run -k db {options} -- ./{program} -c 'exit $CODE'");
+        self.sh(&format!("ln -sf /bin/sh {program} && {run}")).code(code);
         self
     }
 }
@@ -66,8 +66,7 @@ fn check_and_the_file_of_metrics_know_which_program_has_failed() {
 
     runs("backup", 0);
     assert!(!has_failure());
-    // The code is an argument, so a second 2 would be a line that keeps failing.
-    runs("backup", 4);
+    runs("backup", 2);
     runs("vacuum", 0).sh("rlock check db --max-age 25h").code(0);
     assert!(has_failure());
 }
