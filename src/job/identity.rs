@@ -156,14 +156,14 @@ impl Jobs {
     /// The monitored jobs called `name`. Unless the user gave that name, they must also have the run's command line.
     fn monitored(&self, run: &Run<'_>, name: &str) -> Vec<String> {
         let is_given = run.owner.once_name.as_deref() == Some(name);
-        let mut handles = Vec::new();
-        for (handle, job) in &self.0 {
-            let has_command = job.is_command_of(run) || job.is_command_on_host_of(run);
-            if name_in(handle) == name && job.is_monitored() && (is_given || has_command) {
-                handles.push(handle.clone());
-            }
-        }
-        handles
+        let having = |has_command: fn(&Job, &Run<'_>) -> bool| -> Vec<String> {
+            let jobs = self.0.iter().filter(|(handle, job)| name_in(handle) == name && job.is_monitored());
+            jobs.filter(|(_, job)| is_given || has_command(job, run)).map(|(handle, _)| handle.clone()).collect()
+        };
+
+        // The job's last run may have been `backup web2`, and this is `backup web1`.
+        let handles = having(Job::is_command_of);
+        if handles.is_empty() { having(Job::is_command_on_host_of) } else { handles }
     }
 }
 
