@@ -114,6 +114,17 @@ impl Program {
         has_windows_line_ends(&script).then_some(why)
     }
 
+    /// Fails as the start would if the command is a script whose interpreter does not exist.
+    pub(crate) fn check_interpreter(&self) -> Result<(), Error> {
+        let script = self.path.clone();
+        let is_missing = move || {
+            let line = interpreter_line(&script).unwrap_or_default();
+            let name = line.split(|byte| b" \t".contains(byte)).find(|word| !word.is_empty());
+            name.is_some_and(|name| matches!(Path::new(OsStr::from_bytes(name)).try_exists(), Ok(false)))
+        };
+        if read_within(SCRIPT_TIMEOUT, is_missing) == Some(true) { Err(self.not_started(libc::ENOENT)) } else { Ok(()) }
+    }
+
     /// The error for a fork or exec that failed with `errno`.
     pub fn not_started(&self, errno: i32) -> Error {
         let path = self.path.display();
@@ -139,9 +150,14 @@ impl Program {
 
 /// Whether the file is a script whose `#!` line ends in a carriage return, which the kernel takes for part of a word.
 fn has_windows_line_ends(script: &Path) -> bool {
+    interpreter_line(script).is_some_and(|line| line.ends_with(b"\r"))
+}
+
+/// What follows the `#!` in the first line of a script.
+fn interpreter_line(script: &Path) -> Option<Vec<u8>> {
     let mut head = Vec::new();
-    let is_read = open_regular(script).and_then(|file| file.take(LONGEST_FIRST_LINE).read_to_end(&mut head)).is_ok();
-    is_read && matches!(head.split(|byte| *byte == b'\n').next(), Some([b'#', b'!', .., b'\r']))
+    open_regular(script).and_then(|file| file.take(LONGEST_FIRST_LINE).read_to_end(&mut head)).ok()?;
+    Some(head.split(|byte| *byte == b'\n').next()?.strip_prefix(b"#!")?.to_vec())
 }
 
 #[cfg(test)]

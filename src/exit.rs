@@ -32,7 +32,7 @@ pub const TABLE: &[(ExitKind, &str, &str)] = &[
     (
         ExitKind::No,
         "ran",
-        "`inspect`, `ttl`: one of the keys is free; `status`, `check`, `doctor`: there is a problem; `force-release`, `retire`: a key is left as it was; `export`: nothing was found; `import`: some records are left out",
+        "`run --dry-run`: the run would wait, skip or give up; `inspect`, `ttl`: one of the keys is free; `status`, `check`, `doctor`: there is a problem; `force-release`, `retire`: a key is left as it was; `export`: nothing was found; `import`: some records are left out",
     ),
     (
         ExitKind::Usage,

@@ -121,7 +121,10 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
 
     let (settings, task) = Settings::read(cli)?;
     match task {
-        Task::Run(run) => run::run(&settings, &run),
+        Task::Run(run) => match &run.dry_run {
+            Some(origins) => run::dry_run(&settings, &run, origins),
+            None => run::run(&settings, &run),
+        },
         // A refused request ends like a run, with an entry in the log.
         Task::Hold(run, _) | Task::Acquire(run, _) if run.refusal.is_some() => run::run(&settings, &run),
         Task::Hold(run, format) => run::holding::hold(&settings, &run, format),

@@ -5,6 +5,7 @@
 mod append;
 pub(crate) mod blocks;
 mod doctor;
+pub(crate) mod dry_run;
 mod failure;
 pub(crate) mod freezes;
 pub(crate) mod hosts;

@@ -3,7 +3,7 @@
 //! `supervisor` decides what happens next, without I/O. `event_loop` carries that out on the main thread, which owns
 //! the deadline. It leaves the store, name look-ups and pipes that could be full to other threads. `context` has the
 //! run's claims and its `state`, `ending` decides its result, and `reporter` prints both. `admission` adds the steps of
-//! `--once` and `--supersede=N`.
+//! `--once` and `--supersede=N`. `dry_run` plays the steps up to the start, without their effects.
 
 mod acquire;
 mod admission;
@@ -14,6 +14,7 @@ mod claim_events;
 mod claim_output;
 pub(crate) mod command;
 mod context;
+mod dry_run;
 mod emptied_stdout;
 mod emptied_warning;
 mod enclosing;
@@ -49,6 +50,7 @@ use crate::timing;
 
 pub use acquire::acquire;
 use context::RunContext;
+pub(crate) use dry_run::dry_run;
 use ending::Ending;
 use event_loop::EventLoop;
 use kept_stderr::KeptStderr;

@@ -73,6 +73,7 @@ const EVERYDAY: &[&str] = &[
     "expect",
     "overdue_after",
     "keep_stderr",
+    "dry_run",
     "follow_job",
     "shared",
     "permits",
@@ -172,6 +173,7 @@ fn adapt_global(subcommand: &str, arg: Arg) -> Arg {
         ("json", "acquire" | "hold") => "Same as --format json",
         ("json", "status" | "inspect" | "ttl" | "check" | "force-release") => "Print one JSON object per key",
         ("json", "renew" | "release") => "Print one JSON object per claim",
+        ("json", "run") => "With --dry-run, print the verdict as one JSON object",
         ("json", "doctor") => "Print one JSON object",
         ("log_entries", "check" | "status") => "The number of log entries that runs keep [default: 64]",
         ("log_max_age", "check") => "The time for which runs keep log entries [default: 7d]",
@@ -205,7 +207,7 @@ fn affects(id: &str, subcommand: &str) -> bool {
         "verbose" => {
             matches!(subcommand, "run" | "hold" | "acquire" | "inspect" | "ttl" | "force-release" | "export" | "import")
         }
-        "json" => !is_window && !matches!(subcommand, "run" | "metrics" | "retire" | "init" | "export" | "import"),
+        "json" => !is_window && !matches!(subcommand, "metrics" | "retire" | "init" | "export" | "import"),
         "recovery_grace" => changes_claims || matches!(subcommand, "doctor" | "inspect"),
         "log_entries" if subcommand == "status" => true,
         // `check --max-age` needs to know how long a success is remembered.

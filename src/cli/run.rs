@@ -27,6 +27,13 @@ pub struct RunArgs {
     /// Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0
     #[arg(long, conflicts_with_all = ["wait", "conflict_exit_code"])]
     pub skip: bool,
+    /// Only say whether the command would start, and why
+    ///
+    /// rlock starts nothing, takes no lock and writes nothing, so a login that may only read is enough. It exits 0 if
+    /// the command would start now, and 1 if the run would wait, skip or give up. A run that would be refused gets its
+    /// real message and exit code. With --json, the verdict is one JSON object.
+    #[arg(long)]
+    pub dry_run: bool,
     /// Succeed once for this ID, such as a commit
     ///
     /// If the job has already succeeded for this ID, rlock exits 0 without taking the lock or starting the command.
@@ -206,6 +213,7 @@ impl RunArgs {
             lock,
             ttl: None,
             skip: false,
+            dry_run: false,
             once: None,
             once_per: None,
             once_name: None,
@@ -256,6 +264,7 @@ const AFTER_RUN: &str = "\
 Exit codes:
   the command's own; if a signal killed the command or ended the wait, rlock dies of that signal
   0    also for a code in --success-codes, if the ID of --once is already done, and with --skip if the lock is busy
+  1    with --dry-run, the run would wait, skip or give up
   64   a usage error, or a wait that could never end
   69   the store is unreachable or failing
   70   an internal error in rlock, or its keeper process was killed

@@ -33,6 +33,13 @@ pub(crate) enum Answer {
     Successor(Option<String>),
 }
 
+impl WallClocks {
+    /// Reads this host's clock, and that of `store` as of its last reply.
+    pub(crate) fn of(store: &dyn Backend) -> Self {
+        Self { host_ms: wall_ms(), store_ms: store.connection().now_ms }
+    }
+}
+
 impl Answer {
     /// Sends a request of `--once`.
     pub(crate) fn fetch(
@@ -41,14 +48,10 @@ impl Answer {
         request: &OnceRequest,
         deadline: BootInstant,
     ) -> StoreResult<Self> {
-        let clocks = |store: &dyn Backend| WallClocks { host_ms: wall_ms(), store_ms: store.connection().now_ms };
         Ok(match request {
-            OnceRequest::Read(id) => Self::Record(store.read_once(key, id, deadline)?, clocks(store)),
-            OnceRequest::Offer(record) => Self::Record(Some(store.offer_once(key, record, deadline)?), clocks(store)),
-            OnceRequest::List => Self::Records(match store.list_once(key, deadline) {
-                Err(StoreError { kind: Refused | Config, .. }) => None,
-                records => Some(records?),
-            }),
+            OnceRequest::Read(id) => Self::Record(store.read_once(key, id, deadline)?, WallClocks::of(store)),
+            OnceRequest::Offer(record) => Self::Record(Some(store.offer_once(key, record, deadline)?), WallClocks::of(store)),
+            OnceRequest::List => Self::of_list(store.list_once(key, deadline))?,
             OnceRequest::Totals => Self::Totals(match store.totals(key, deadline) {
                 Err(error) if !error.is_transient() && error.kind != Cancelled => Box::default(),
                 totals => Box::new(totals?),
@@ -65,6 +68,14 @@ impl Answer {
                 })
             }
         })
+    }
+
+    /// Answers [`OnceRequest::List`] with the store's reply.
+    pub(crate) fn of_list(records: StoreResult<Vec<OnceRecord>>) -> StoreResult<Self> {
+        Ok(Self::Records(match records {
+            Err(StoreError { kind: Refused | Config, .. }) => None,
+            records => Some(records?),
+        }))
     }
 
     /// Answers [`Query::Log`].

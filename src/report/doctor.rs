@@ -62,11 +62,18 @@ struct NodeView {
 struct FactsView(Vec<(&'static str, Value)>);
 
 #[derive(Serialize)]
-struct SettingView {
-    name: String,
-    value: String,
-    source: String,
+pub(super) struct SettingView {
+    pub(super) name: String,
+    pub(super) value: String,
+    pub(super) source: String,
     subcommands: Vec<&'static str>,
+}
+
+impl SettingView {
+    pub(super) fn new(setting: &[String; 3]) -> Self {
+        let [name, value, source] = setting.clone();
+        Self { subcommands: subcommands_using(&name), name, value, source }
+    }
 }
 
 impl Serialize for FactsView {
@@ -183,14 +190,7 @@ impl DoctorView {
     }
 
     pub(crate) fn with_settings(self, settings: &[[String; 3]]) -> Self {
-        let view = |[name, value, source]: [String; 3]| SettingView {
-            subcommands: subcommands_using(&name),
-            name,
-            value,
-            source,
-        };
-        let settings = settings.iter().cloned().map(view);
-        Self { settings: settings.collect(), ..self }
+        Self { settings: settings.iter().map(SettingView::new).collect(), ..self }
     }
 
     fn settings_text(&self) -> String {

@@ -235,7 +235,7 @@ fn minute(at_ms: u64) -> String {
 }
 
 /// Formats a time in a job's `zone`, as in `2027-03-01 02:30 CET`, or else in this host's zone.
-fn minute_in(at_ms: u64, zone: Option<TimeZone>) -> String {
+pub(super) fn minute_in(at_ms: u64, zone: Option<TimeZone>) -> String {
     let at = at_ms.try_into().ok().and_then(|at_ms| Timestamp::from_millisecond(at_ms).ok());
     at.zip(zone)
         .map_or_else(|| minute(at_ms), |(at, zone)| ZonedDateTime::new(at, zone).strftime("%F %R %Z").to_string())

@@ -2,7 +2,7 @@
 //!
 //! The lines of one subject are worded in a file of that name, such as `notice/busy.rs`.
 
-mod busy;
+pub(super) mod busy;
 pub(super) mod claim;
 pub(super) mod force_release;
 pub(crate) mod no_store;

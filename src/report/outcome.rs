@@ -7,6 +7,8 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::time::Duration;
 
+use nix::errno::Errno;
+use nix::unistd::{AccessFlags, access};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use serde::Serialize;
 
@@ -181,19 +183,23 @@ pub struct ReportFile(File);
 impl ReportFile {
     /// Opens the destination. Call this before rlock opens descriptors of its own, since `fd:N` is taken over.
     pub fn open(target: &ReportTarget) -> Result<Self, Error> {
-        let (opened, name) = match target {
+        let opened = match target {
             ReportTarget::File(path) => {
-                let shared = copy_if_descriptor(path).map(|copy| copy.and_then(writable));
-                (shared.unwrap_or_else(|| append(path)), path.display().to_string())
+                copy_if_descriptor(path).map_or_else(|| append(path), |copy| copy.and_then(writable))
             }
-            ReportTarget::Fd(fd) => {
-                (sys::take_fd(*fd).and_then(|owned| writable(File::from(owned))), format!("fd:{fd}"))
-            }
+            ReportTarget::Fd(fd) => sys::take_fd(*fd).and_then(|owned| writable(File::from(owned))),
         };
-        opened.map(Self).map_err(|error| {
-            ExitKind::CannotCreate
-                .error(format!("cannot open the report {name}: {error}; nothing was run, correct --report"))
-        })
+        opened.map(Self).map_err(|error| not_opened(target, &error))
+    }
+
+    /// Fails as [`Self::open`] would, but creates no file, and does not show a FIFO's reader an end.
+    pub(crate) fn check(target: &ReportTarget) -> Result<(), Error> {
+        match target {
+            ReportTarget::File(path) if copy_if_descriptor(path).is_none() => {
+                may_append(path).map_err(|error| not_opened(target, &error))
+            }
+            _ => Self::open(target).map(drop),
+        }
     }
 
     /// Appends the report as one line, giving up after 2 s.
@@ -201,6 +207,26 @@ impl ReportFile {
         let report = Report { ended_at: Some(instant(wall_ms())), ..report.clone() };
         let line = safe_json(&serde_json::to_string(&report)?) + "\n";
         within(LIMIT, move || write_line(&self.0, line.as_bytes()))
+    }
+}
+
+fn not_opened(target: &ReportTarget, error: &io::Error) -> Error {
+    let name = match target {
+        ReportTarget::File(path) => path.display().to_string(),
+        ReportTarget::Fd(fd) => format!("fd:{fd}"),
+    };
+    ExitKind::CannotCreate.error(format!("cannot open the report {name}: {error}; nothing was run, correct --report"))
+}
+
+/// Fails if this user may neither write the file at `path` nor create it.
+fn may_append(path: &Path) -> io::Result<()> {
+    match path.metadata() {
+        Ok(found) if found.is_dir() => Err(Errno::EISDIR.into()),
+        Ok(_) => Ok(access(path, AccessFlags::W_OK)?),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            Ok(access(&path.with_file_name("."), AccessFlags::W_OK | AccessFlags::X_OK)?)
+        }
+        Err(error) => Err(error),
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) struct Outlook {
 
 /// Whether a person is likely to read the run's messages.
 pub(super) fn is_watched(context: &RunContext<'_>) -> bool {
-    io::stderr().is_terminal() || context.settings.output.verbose
+    io::stderr().is_terminal() || context.settings.output.verbose || context.run.dry_run.is_some()
 }
 
 /// Whether the run is watched, and `-q` has not silenced it. `--skip` alone silences only a scheduler's runs.

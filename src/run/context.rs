@@ -19,7 +19,7 @@ use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, Exit, ExitKind};
 use crate::job::Cause;
 use crate::job::once::OnceRecord;
-use crate::job::once::attempt::Objection;
+use crate::job::once::attempt::{Objection, OnceRequest, Presence};
 use crate::job::once::job::JobNote;
 use crate::keeper::Environment;
 use crate::lock::claim_file::ClaimInfo;
@@ -27,6 +27,7 @@ use crate::lock::claimant::PrecheckResult;
 use crate::lock::inherited::{self, ClaimList};
 use crate::lock::member::MemberId;
 use crate::lock::message::AcquireFailure;
+use crate::lock::query::Query;
 use crate::report::Deadlock;
 use crate::settings::{OnceSettings, RunSettings, Settings};
 use crate::store::KeyStatus;
@@ -134,6 +135,13 @@ impl<'a> RunContext<'a> {
         let args = self.run.command_line();
         JobNote::new(&self.run.keys, self.owner.cmd.as_deref().unwrap_or_default(), &args, once.period_begins_ms)
             .on(&once.invocation, &args)
+    }
+
+    /// If `query` asks whether another `--once` attempt on the key at `index` is still running, answers it from this
+    /// host where that is possible. The store does not know which runs have adopted a claim.
+    pub(super) fn presence(&self, index: usize, query: &Query) -> Option<Presence> {
+        let Query::Once(OnceRequest::Probe(record)) = query else { return None };
+        self.enclosing.presence(record, self.members[self.members.of_key(index)].adopted(), &self.owner)
     }
 
     /// Stores the `--permits` slot of each of the run's claims, taken from the `detail` of its grant.

@@ -35,6 +35,7 @@ use crate::lock::member::MemberId;
 use crate::lock::turns::{TurnNote, TurnStore, Turns};
 use crate::lock::worker::WorkerClaim;
 use crate::net::cancel::Cancel;
+use crate::registry::Url;
 use crate::report::{self, ticked};
 use crate::settings::{Command, RunSettings, StoreSettings};
 use crate::signal::Signals;
@@ -111,16 +112,8 @@ pub(super) fn start(
     open: impl FnOnce(&Cancel, &[Requirement]) -> Result<Box<dyn Backend>, Error>,
 ) -> anyhow::Result<Resources> {
     let run = context.run;
-    if let Some(refusal) = &run.refusal {
-        context.state.note_cause(refusal.cause);
-        return Err(refusal.error.clone().into());
-    }
+    let program = check_line(context)?;
     let ci_job = run.job_processes.clone();
-    // Send no request once the CI job has ended, since `--supersede` would displace other waiters.
-    if ci_job.as_ref().is_some_and(JobProcesses::has_ended) {
-        return Err(ExitKind::Busy.error(JOB_HAS_ENDED).into());
-    }
-    let program = find_program(run)?;
 
     sys::prepare_heap();
     let signals = Signals::block_all()?;
@@ -180,12 +173,24 @@ pub(super) fn start(
     Ok(Resources { program, signals, timer, command, lock, parent, ci_job, cancels_on_term })
 }
 
-fn find_program(run: &RunSettings) -> anyhow::Result<Program> {
-    Ok(match run.command.clone().context("a run needs a command")? {
-        Command::Shell(line) => Program::in_shell(run.shell.as_deref(), line)?,
-        Command::Descriptor(_) => Program::none(),
-        Command::Argv(args) => Program::find(args)?,
-    })
+/// Makes the checks that need no store, and returns the command.
+pub(super) fn check_line(context: &mut RunContext<'_>) -> Result<Program, Error> {
+    let run = context.run;
+    if let Some(refusal) = &run.refusal {
+        context.state.note_cause(refusal.cause);
+        return Err(refusal.error.clone());
+    }
+    // Send no request once the CI job has ended, since `--supersede` would displace other waiters.
+    if run.job_processes.as_ref().is_some_and(JobProcesses::has_ended) {
+        return Err(ExitKind::Busy.error(JOB_HAS_ENDED));
+    }
+
+    match run.command.clone() {
+        Some(Command::Shell(line)) => Program::in_shell(run.shell.as_deref(), line),
+        Some(Command::Argv(args)) => Program::find(args),
+        Some(Command::Descriptor(_)) => Ok(Program::none()),
+        None => Err(ExitKind::Software.error("a run needs a command")),
+    }
 }
 
 pub(super) fn timer() -> anyhow::Result<Timer> {
@@ -219,9 +224,7 @@ pub(super) fn create_members(
             stores.extend(add_turn(context, key, outer)?);
         }
         member.claim_file = ClaimFile::create(member.claim);
-        // A run that adopts a claim skips the queue of `--local-first`, whose runs may be waiting for that very claim.
-        // So does a run that may deadlock, since only the server's list of holders reveals that.
-        if run.local_first && member.outer.is_none() && !context.enclosing.may_deadlock(key) {
+        if queues_locally(context, &member) {
             local_keys.push(key);
         }
         context.members.add(member);
@@ -230,8 +233,8 @@ pub(super) fn create_members(
     if !local_keys.is_empty()
         && let Some(url) = registry::local_level(configured.store.as_ref())
     {
-        let options = Options { log: options.log, ..Options::default() };
-        let mut local = OpenStore::new(StoreLevel::LocalFirst, |cancel| Ok(url.open(&options, cancel)))?;
+        let open = |cancel: &Cancel| Ok(open_local_level(&url, &context.settings.store, cancel));
+        let mut local = OpenStore::new(StoreLevel::LocalFirst, open)?;
         for key in local_keys {
             context.members.add(local.new_member(key, &mut keep)?);
         }
@@ -241,6 +244,17 @@ pub(super) fn create_members(
 
     keep.extend(context.members.descriptors());
     Ok((stores, keep))
+}
+
+/// Whether `member` joins the queue of `--local-first`. A run that adopts a claim skips it, since its runs may be waiting
+/// for that very claim. So does a run that may deadlock, since only the server's list of holders reveals that.
+pub(super) fn queues_locally(context: &RunContext<'_>, member: &Member) -> bool {
+    context.run.local_first && member.outer.is_none() && !context.enclosing.may_deadlock(&member.key)
+}
+
+/// Opens the store of `--local-first`, which takes only the bounds of the log from the `configured` one.
+pub(super) fn open_local_level(url: &Url, configured: &StoreSettings, cancel: &Cancel) -> Box<dyn Backend> {
+    url.open(&Options { log: configured.options.log, ..Options::default() }, cancel)
 }
 
 /// Joins the turns around this run under `outer`, and adds the run's own turn to `context.members`. Returns the store
@@ -279,8 +293,8 @@ fn no_descriptor() -> Error {
     ExitKind::Os.error("cannot open a descriptor (see ulimit -n)")
 }
 
-fn new_cancel() -> anyhow::Result<Cancel> {
-    Cancel::new().with_context(no_descriptor)
+pub(super) fn new_cancel() -> Result<Cancel, Error> {
+    Cancel::new().map_err(|error| ExitKind::Os.error(format!("{}: {error}", no_descriptor())))
 }
 
 /// Starts a thread for each store, to send its requests. One of the threads requests the first key.
@@ -342,16 +356,7 @@ fn worker_claim(
     };
 
     let own_ttl_ms = if request.process { ms(run.ttl) } else { request.ttl_ms };
-    let adoption = member.outer.as_ref().map(|outer| Adoption {
-        id: outer.id,
-        token: outer.info.token,
-        ttl_ms: outer.ttl_ms().unwrap_or(own_ttl_ms),
-        has_owner: !outer.info.acquired,
-        // `acquire` cannot adopt: its `release` would end the enclosing claim.
-        is_enough: request.process && outer.limit().stricter(run.limit) == outer.limit(),
-        // A script relies on its `acquire` until it releases. A run's claim may linger in a daemon's environment.
-        is_required: request.process && outer.info.acquired && outer.info.store == store,
-    });
+    let adoption = member.outer.as_ref().map(|outer| adoption(run, outer, &store, own_ttl_ms));
 
     let config = ClaimConfig { request, wait: run.wait, store_timeout: context.settings.store.timeout, store };
     let claimant = if is_first { Claimant::new(config, context.began) } else { Claimant::ahead(config, context.began) };
@@ -360,6 +365,21 @@ fn worker_claim(
     let claimant = claimant.provisional(is_provisional.then_some(run.ttl));
     let claimant = claimant.nested(member.level == StoreLevel::Configured && context.enclosing.has_claims());
     WorkerClaim { member: id, key: member.key.clone(), claimant, subject: member.subject() }
+}
+
+/// How `run` tries to adopt `outer` in the store named `store`.
+pub(super) fn adoption(run: &RunSettings, outer: &OuterClaim, store: &str, own_ttl_ms: u64) -> Adoption {
+    let has_command = run.command.is_some();
+    Adoption {
+        id: outer.id,
+        token: outer.info.token,
+        ttl_ms: outer.ttl_ms().unwrap_or(own_ttl_ms),
+        has_owner: !outer.info.acquired,
+        // `acquire` cannot adopt: its `release` would end the enclosing claim.
+        is_enough: has_command && outer.limit().stricter(run.limit) == outer.limit(),
+        // A script relies on its `acquire` until it releases. A run's claim may linger in a daemon's environment.
+        is_required: has_command && outer.info.acquired && outer.info.store == store,
+    }
 }
 
 /// The ttl of the run's turn on `key`. It is never the shortest, so that the turn does not move the deadline.

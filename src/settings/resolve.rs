@@ -13,7 +13,7 @@ use super::refusal::Refusal;
 use super::sources::Sources;
 use super::values::{key, keys};
 use super::{
-    DoctorSettings, DoctorTask, FreezeSettings, ListTask, Output, Patterns, Settings, Task, claims, duration,
+    DoctorSettings, DoctorTask, FreezeSettings, ListTask, Origins, Output, Patterns, Settings, Task, claims, duration,
     follow_job, foreign_name, hold, jobs, monitoring, run, store, table, trace, warnings,
 };
 use crate::cli::{Cli, DoctorArgs, TaskArgs, TransferArgs};
@@ -66,6 +66,7 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
         run.keys.dedup();
         store.grace_with_past = store.grace_with_past.map(|_| timing::grace_with_past(run.ttl));
         run.refusal = Refusal::of(run, store::given_url(&cli.global, sources).as_ref())?;
+        run.dry_run = matches!(&cli.task, TaskArgs::Run(args) if args.dry_run).then(|| Origins::of(&cli.global, sources));
     }
 
     input_warnings.extend(warnings::about(cli, sources, &task));

@@ -5,12 +5,14 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use jiff::tz::TimeZone;
+
 use super::given::Given;
 use super::leftovers::{self, Leftovers};
 use super::once::OnceSettings;
 use super::refusal::Refusal;
 use super::sources::Sources;
-use super::{Command, ReportTarget, Task, once, order, period, table, timetable, values};
+use super::{Command, Origins, ReportTarget, Task, once, order, period, table, timetable, values};
 use crate::ci::{GitHubJob, JobProcesses};
 use crate::claim::{ClaimOptions, EarlierBuilds, Limit};
 use crate::cli::{AcquireArgs, Format, LockArgs, OnLostArg, RunArgs};
@@ -129,6 +131,8 @@ pub struct RunSettings {
     pub(crate) clock_parts: Option<u16>,
     /// Why the run must end before it asks for a lock.
     pub(crate) refusal: Option<Refusal>,
+    /// With `--dry-run`, where the settings come from.
+    pub(crate) dry_run: Option<Origins>,
 }
 
 impl RunSettings {
@@ -152,6 +156,13 @@ impl RunSettings {
             Some(Command::Argv(args)) => args.iter().map(|arg| arg.as_encoded_bytes()).collect(),
             Some(Command::Descriptor(_)) | None => Vec::new(),
         }
+    }
+
+    /// When the job's next period begins, in milliseconds since 1970, and the time zone of its schedule.
+    pub(crate) fn next_period(&self) -> Option<(u64, TimeZone)> {
+        let of_id = |once: &OnceSettings| Some((once.invocation.cadence.as_ref()?.ends_ms()?, once.invocation.zone.clone()));
+        let of_timetable = |it: &Timetable| Some((it.following(self.launched_ms)?.0, it.zone()));
+        self.once.as_ref().and_then(of_id).or_else(|| of_timetable(self.timetable.as_ref()?))
     }
 
     /// Returns the queueing and slot options that the run's claims send to the store.
@@ -241,6 +252,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         words_checksum: None,
         clock_parts: None,
         refusal: None,
+        dry_run: None,
     })
 }
 

@@ -109,7 +109,7 @@ settings! {
 pub(super) const ONCE_NAME: &str = "once-name";
 
 /// The options that differ between the runs on one key, so that the file cannot have them.
-pub(super) const PER_RUN: [&str; 6] = ["again", "exclusive", "next", "once", "shared", "supersede"];
+pub(super) const PER_RUN: [&str; 7] = ["again", "dry-run", "exclusive", "next", "once", "shared", "supersede"];
 
 /// The settings that say how long to wait. Setting any of them overrides all three in sources of lower precedence.
 pub(super) const WAITING: [&str; 3] = [WAIT.spec.name, NONBLOCK.spec.name, SKIP.spec.name];

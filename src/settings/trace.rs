@@ -7,7 +7,7 @@ use nix::unistd::{gethostname, getpgrp, tcgetpgrp};
 
 use super::sources::Sources;
 use super::zone::Zone;
-use super::{StoreSettings, given, jobs, table};
+use super::{Origins, StoreSettings, given, table};
 use crate::cli::{Cli, Global, TaskArgs};
 use crate::clock::wall_ms;
 use crate::exit::Error;
@@ -43,20 +43,17 @@ pub(super) fn settings(global: &Global, store: &StoreSettings, sources: &Sources
     if !trace::is_on() {
         return;
     }
-    let in_file = sources.place(table::URL);
-    let option = if global.url_from_environment { "RLOCK_URL" } else { "--url" };
-    let source = match (&global.url, in_file) {
-        (Some(_), Some(_)) => format!("from {option}, which overrides the config file"),
-        (Some(_), None) => format!("from {option}"),
-        (None, Some(place)) => format!("from {place}"),
-        (None, None) => "the default".into(),
+    let origins = Origins::of(global, sources);
+    let overrides_file = global.url.is_some() && sources.place(table::URL).is_some();
+    let source = match origins.store {
+        Some(option) if overrides_file => format!("from {option}, which overrides the config file"),
+        Some(source) => format!("from {source}"),
+        None => "the default".into(),
     };
     trace::step(|| format!("store {}, {source}", store.url.name()));
 
-    for [name, value, place] in sources.of_job() {
-        if !table::named(&name).is_some_and(|setting| jobs::is_overridden(setting, &global.given)) {
-            trace::step(|| format!("setting {name} = {value}, from {place}"));
-        }
+    for [name, value, place] in origins.settings {
+        trace::step(|| format!("setting {name} = {value}, from {place}"));
     }
 
     let schedules: [&table::SettingSpec; 2] = [table::ONCE_PER, table::EXPECT];

@@ -68,6 +68,12 @@ pub trait Locking: Send {
         None
     }
 
+    /// Fails as an acquire of `key` with `limit` would, for a reason that neither the store's features nor the key's
+    /// status show. Writes nothing.
+    fn check_acquire(&mut self, _key: &Key, _limit: Limit, _deadline: BootInstant) -> StoreResult<()> {
+        Ok(())
+    }
+
     /// Frees any resources that other clients may be waiting for. Called when no request is due for a while.
     fn go_idle(&mut self) {}
 
@@ -103,6 +109,11 @@ pub trait Records {
 
     /// Reads the `--once` record with this stored ID on behalf of a run. An unreadable record is an error.
     fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<OnceRecord>>;
+
+    /// Like [`Self::read_once`], but never writes, as that may to repair or confirm a copy.
+    fn peek_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<OnceRecord>> {
+        Ok(self.once_records(key, deadline)?.into_iter().find(|record| record.id == id))
+    }
 
     /// Stores `offer` unless the key has a more advanced `--once` record for its ID, such as a later attempt, and
     /// returns the record that is now stored. Unlike a write to the log, this is never best effort.

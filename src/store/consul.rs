@@ -142,6 +142,10 @@ impl Locking for Consul {
         inspect::delete_foreign(&mut self.client, key, shown, deadline)
     }
 
+    fn check_acquire(&mut self, key: &Key, limit: Limit, deadline: BootInstant) -> StoreResult<()> {
+        self.client.check_limit(key, limit, deadline)
+    }
+
     fn take_warning(&mut self) -> Option<String> {
         None
     }

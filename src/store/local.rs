@@ -53,7 +53,7 @@ use super::{
     Obstacle, OpRequest, Outcome, PastClaim, Records, Recovers, Repairs, Scope, SearchQuery, StoreResult, Visit, Voter,
     WriteFault,
 };
-use crate::claim::ClaimId;
+use crate::claim::{ClaimId, Limit};
 use crate::clock::{self, BootInstant};
 use crate::job::once::OnceRecord;
 use crate::job::{History, LogEntry, Retention};
@@ -166,6 +166,10 @@ impl Locking for Local {
             return Some(WriteFault::Refuses(why));
         }
         self.lack_of_room().map(WriteFault::CannotLog)
+    }
+
+    fn check_acquire(&mut self, _: &Key, _: Limit, _: BootInstant) -> StoreResult<()> {
+        client::path::check_creatable(&self.url)
     }
 }
 

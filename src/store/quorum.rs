@@ -195,6 +195,10 @@ impl Records for Quorum {
         self.read_once_record(key, id, deadline)
     }
 
+    fn peek_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<OnceRecord>> {
+        self.peek_once_record(key, id, deadline)
+    }
+
     fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
         self.offer(key, offer, deadline)
     }

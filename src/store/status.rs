@@ -99,6 +99,12 @@ impl KeyStatus {
         self.holders.iter().chain(&self.queue).any(Entry::is_freeze)
     }
 
+    /// Whether the key is held by freezes that all still wait for other keys.
+    pub(crate) fn is_freeze_unfinished(&self) -> bool {
+        let mut lists = self.holders.iter().map(|held| FreezeList::of(held, self.now_ms));
+        lists.any(|freezes| !freezes.all.is_empty() && freezes.longest().is_none())
+    }
+
     /// Whether a holder whose run has not ended is older than `most`. Another program's lock has no known age, so it
     /// counts only if it never expires. A freeze is meant to be long.
     pub fn is_held_longer_than(&self, most: Duration) -> bool {

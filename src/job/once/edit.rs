@@ -55,7 +55,7 @@ impl Cadence {
         self.now.as_millisecond().try_into().unwrap_or_default()
     }
 
-    pub(super) fn ends_ms(&self) -> Option<u64> {
+    pub(crate) fn ends_ms(&self) -> Option<u64> {
         self.present.end.as_millisecond().try_into().ok()
     }
 

@@ -26,6 +26,17 @@ pub(crate) struct Adoption {
 }
 
 impl Adoption {
+    /// Whether the run adopts the claim, given whether that still `holds`. If not, it acquires one of its own.
+    pub(crate) fn outcome(&self, holds: bool) -> Result<bool, AcquireFailure> {
+        if holds && !self.is_enough {
+            Err(AcquireFailure::HeldAround)
+        } else if !holds && self.is_required {
+            Err(AcquireFailure::ClaimEnded)
+        } else {
+            Ok(holds)
+        }
+    }
+
     /// Whether the enclosing run has restored its claim after the store lost its data, or still can because the key is
     /// untouched.
     pub(super) fn may_be_restored(&self, status: &KeyStatus) -> bool {
@@ -58,10 +69,11 @@ impl Claimant {
         connection: &ConnectionState,
         result: RenewResult,
     ) {
+        let holds = matches!(result, RenewResult::Renewed { .. });
+        if let Some(Err(failure)) = self.adoption.map(|adoption| adoption.outcome(holds)) {
+            return self.fail(failure);
+        }
         match (self.adoption, result) {
-            (Some(Adoption { is_enough: false, .. }), RenewResult::Renewed { .. }) => {
-                self.fail(AcquireFailure::HeldAround);
-            }
             (Some(adoption), RenewResult::Renewed { left_ms, .. }) => {
                 // Accept a shorter ttl from the server silently: the process that acquired the adopted claim has
                 // already warned about it.
@@ -69,7 +81,6 @@ impl Claimant {
                 self.adoption = Some(Adoption { ttl_ms, ..adoption });
                 self.granted((sent, now), connection, adoption.token, left_ms);
             }
-            (Some(Adoption { is_required: true, .. }), _) => self.fail(AcquireFailure::ClaimEnded),
             _ => {
                 self.holders.set_missed_claim((result == RenewResult::Gone).then(|| self.id()));
                 self.adoption = None;

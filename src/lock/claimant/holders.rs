@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::claim::freeze::FreezeList;
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::BootInstant;
 use crate::lock::message::AcquireFailure;
@@ -65,10 +64,8 @@ impl Holders {
         self.has_met_freeze
     }
 
-    /// Whether the key is held by freezes that all still wait for other keys.
     pub(super) fn is_freeze_unfinished(&self) -> bool {
-        let mut lists = self.held.holders.iter().map(|held| FreezeList::of(held, self.held.now_ms));
-        lists.any(|freezes| !freezes.all.is_empty() && freezes.longest().is_none())
+        self.held.is_freeze_unfinished()
     }
 
     /// Returns true, once, if the holders have room for a claim with `limit`. Then only the waiters ahead keep that

@@ -72,6 +72,15 @@ impl TurnStore {
         Ok(TurnPlace::behind(&others, is_next))
     }
 
+    /// Returns the position that a run would get if it arrived now, and who has the turn. `None` if it would not wait.
+    pub(crate) fn foresee(&mut self, is_next: bool) -> io::Result<Option<(usize, KeyStatus)>> {
+        let place = self.new_place(is_next)?.asked_at(now_ms());
+        if self.pause(place)?.is_none() {
+            return Ok(None);
+        }
+        Ok(Some((self.ahead_of(place).count() + 1, self.holders()?)))
+    }
+
     fn acquire(&mut self, request: &AcquireRequest, deadline: BootInstant) -> io::Result<AcquireResult> {
         let granted = AcquireResult::Granted { token: 0, left_ms: lasting(request.ttl_ms) };
         if self.is_taken {

@@ -33,8 +33,12 @@ pub(super) fn busy(key: &str, held: &KeyStatus, waited: Option<Duration>, queue:
         BusyIn::LocalFirst => format!("--local-first; see: {}", suggestion::local_command("inspect", &[key])),
         BusyIn::Turns => "runs inside one lock take turns; see: man rlock-locks, Nested runs".into(),
     };
-    let held = if queue == BusyIn::Turns { is_held_by_sibling(key, held) } else { is_held(key, held) };
-    format!("{held}; {waited}not run ({hint})")
+    format!("{}; {waited}not run ({hint})", is_held_in(queue, key, held))
+}
+
+/// Formats "KEY is held by …" for a run that has asked in `queue`.
+pub(in crate::report) fn is_held_in(queue: BusyIn, key: &str, held: &KeyStatus) -> String {
+    if queue == BusyIn::Turns { is_held_by_sibling(key, held) } else { is_held(key, held) }
 }
 
 pub(super) fn turn_awaited(key: &str, held: &KeyStatus, waited: Duration) -> String {
@@ -56,11 +60,15 @@ pub(super) fn queue_full(key: &str, held: &KeyStatus, waiting: usize) -> String 
 }
 
 pub(super) fn superseded(key: &str, build: Option<u64>, by: &Owner) -> String {
-    let own = build.map(|build| format!("build {build} is ")).unwrap_or_default();
-    let other = by.build.map(|build| format!("build {build} of ")).unwrap_or_default();
     let is_lower = build.is_some() && build < by.build;
     let hint = if is_lower { " (to go back, use `run --again`)" } else { "" };
-    format!("{}: {own}superseded by {other}{}; not run{hint}", ticked(key), by.shown())
+    format!("{}; not run{hint}", superseded_by(key, build, by))
+}
+
+pub(in crate::report) fn superseded_by(key: &str, build: Option<u64>, by: &Owner) -> String {
+    let own = build.map(|build| format!("build {build} is ")).unwrap_or_default();
+    let other = by.build.map(|build| format!("build {build} of ")).unwrap_or_default();
+    format!("{}: {own}superseded by {other}{}", ticked(key), by.shown())
 }
 
 pub(super) fn held_too_long(key: &str, held: &KeyStatus, most: Duration) -> String {

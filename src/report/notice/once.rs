@@ -103,6 +103,12 @@ fn state(record: &OnceRecord) -> String {
 }
 
 impl Ambiguity {
+    /// Returns the warning as a dry run shows it, for a run that would start or else skip.
+    pub(crate) fn note(&self, would_start: bool) -> String {
+        let text = self.text();
+        if would_start && !matches!(self, Self::Setting(_)) { OnceNotice::RunsDespite(&text).text() } else { text }
+    }
+
     /// Returns the warning's text, worded to follow "but" or a semicolon. Only the text of a `Setting` is a message
     /// of its own.
     pub(crate) fn text(&self) -> String {

@@ -9,7 +9,7 @@ use super::extension::Extension;
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
 use crate::job::once::ambiguity::Ambiguity;
-use crate::job::once::attempt::{Attempt, OnceRequest};
+use crate::job::once::attempt::Attempt;
 use crate::job::{Cause, LogEntry};
 use crate::lock::claimant::PrecheckResult;
 use crate::lock::inherited;
@@ -121,17 +121,12 @@ impl EventLoop<'_, '_> {
         }
     }
 
-    /// Sends `query` for the key at `index`. Whether another `--once` attempt is still running is answered locally if
-    /// possible, since the store does not know which runs have adopted a claim.
+    /// Sends `query` for the key at `index`, unless this host knows the answer.
     fn send_query(&mut self, index: usize, query: Query) {
-        let RunContext { members, enclosing, owner, .. } = &self.context;
-        let member = members.of_key(index);
-        if let Query::Once(OnceRequest::Probe(record)) = &query
-            && let Some(presence) = enclosing.presence(record, members[member].adopted(), owner)
-        {
+        if let Some(presence) = self.context.presence(index, &query) {
             return self.advance_admission(Some(Ok(Answer::Presence(presence))));
         }
-        self.resources.lock.query(member, query);
+        self.resources.lock.query(self.context.members.of_key(index), query);
     }
 
     fn perform_admission(&mut self, action: AdmissionAction) {

@@ -49,6 +49,18 @@ impl Quorum {
         Ok(Some(highest.clone()))
     }
 
+    pub(super) fn peek_once_record(
+        &mut self,
+        key: &Key,
+        id: &str,
+        deadline: BootInstant,
+    ) -> StoreResult<Option<OnceRecord>> {
+        let (key, id) = (key.clone(), id.to_owned());
+        let servers = self.pool()?.query_all(deadline, move |store, deadline| store.peek_once(&key, &id, deadline))?;
+        let records: Vec<_> = servers.into_iter().filter_map(|(_, answer)| answer.ok()?).collect();
+        Ok(highest(&records, None).cloned())
+    }
+
     /// Asks all servers to store the `--once` record `offer`, and returns the ID's most advanced record on any server.
     /// The result is `offer` only if every server that replied has accepted it.
     pub(super) fn offer(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {

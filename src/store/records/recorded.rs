@@ -437,6 +437,10 @@ impl Locking for Recorded {
         self.store.write_fault(key, deadline)
     }
 
+    fn check_acquire(&mut self, key: &Key, limit: Limit, deadline: BootInstant) -> StoreResult<()> {
+        self.store.check_acquire(key, limit, deadline)
+    }
+
     fn go_idle(&mut self) {
         self.store.go_idle();
     }
@@ -470,6 +474,10 @@ impl Records for Recorded {
 
     fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<OnceRecord>> {
         once::find(self.store.as_mut(), key, id, deadline)
+    }
+
+    fn peek_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<OnceRecord>> {
+        self.read_once(key, id, deadline)
     }
 
     fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {

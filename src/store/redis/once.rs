@@ -1,13 +1,13 @@
 //! The records of `--once`: one hash for each key, which `lua/once.lua` writes.
 
-use redis::{Value, cmd};
+use redis::{Cmd, Value, cmd};
 
 use super::acl::rights::Purpose;
 use super::client::Client;
 use super::client::reads::{malformed, read};
 use super::client::reply::{items, text};
 use super::layout::{ONCE_KEY, side_key};
-use super::{Redis, script};
+use super::{Redis, inspect, script};
 use crate::clock::{BootInstant, ms};
 use crate::job::once::{KEPT_FOR, KEPT_RECORDS, OnceRecord, SPARE_RECORDS};
 use crate::key::Key;
@@ -32,6 +32,28 @@ impl Redis {
         match self.call_once(key, id, "", deadline)? {
             Value::Nil => Ok(None),
             reply => self.client.parse_once(key, id, &reply).map(Some),
+        }
+    }
+
+    /// Reads a record and the server's clock with the commands of `inspect`, which include no script and no HGET.
+    pub(super) fn peek_once_record(
+        &mut self,
+        key: &Key,
+        id: &str,
+        deadline: BootInstant,
+    ) -> StoreResult<Option<OnceRecord>> {
+        let hash = side_key(key, ONCE_KEY);
+        let [time, all] = self.client.read_all_of(key, [cmd("TIME"), cmd("HVALS").arg(&hash).clone()], deadline)?;
+        inspect::now(&time).into_iter().for_each(|now_ms| self.facts.note_clock(now_ms));
+        let records = readable(&all);
+        if records.len() == items(&all).len() {
+            return Ok(records.into_iter().find(|record| record.id == id));
+        }
+
+        // Only its field shows whose record is damaged.
+        match self.client.read_all_of(key, [cmd("HGET").arg(&hash).arg(id).clone()], deadline)? {
+            [Value::Nil] => Ok(None),
+            [stored] => self.client.parse_once(key, id, &stored).map(Some),
         }
     }
 
@@ -73,13 +95,16 @@ impl Client {
     }
 
     pub(super) fn read_once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
-        let request = [(key, vec![cmd("HVALS").arg(side_key(key, ONCE_KEY)).clone()])];
+        let [records] = self.read_all_of(key, [cmd("HVALS").arg(side_key(key, ONCE_KEY)).clone()], deadline)?;
+        Ok(readable(&records))
+    }
+
+    /// Runs `reads` on the server that has `key`. Fails if one of them does.
+    fn read_all_of<const N: usize>(&mut self, key: &Key, reads: [Cmd; N], deadline: BootInstant) -> StoreResult<[Value; N]> {
+        let request = [(key, reads.to_vec())];
         self.read_keys((Purpose::Inspect, Some(key)), deadline, |connection, mode| {
-            match &read(connection, *mode, &request)?[..] {
-                [Value::ServerError(err)] => Err(err.clone().into()),
-                [records] => Ok(readable(records)),
-                _ => Err(malformed()),
-            }
+            let replies = read(connection, *mode, &request)?.into_iter().map(Value::extract_error);
+            replies.collect::<Result<Vec<_>, _>>()?.try_into().map_err(|_| malformed())
         })
     }
 }

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use super::ClaimOperation;
-use crate::claim::{AcquireRequest, AcquireResult, Entry, RenewResult};
+use crate::claim::{AcquireRequest, AcquireResult, Entry, Limit, RenewResult};
 use crate::clock::{BootInstant, ms, wall_ms};
+use crate::key::Key;
 use crate::store::StoreErrorKind::Config;
-use crate::store::consul::client::Commit;
+use crate::store::consul::client::{Client, Commit};
 use crate::store::consul::layout::{Eligibility, HolderInfo, LAYOUT, MOST_SWEPT, Subtree};
 use crate::store::{StoreError, StoreResult};
 use crate::text::shown;
@@ -20,6 +21,26 @@ const GRANT_AGE: u32 = 4;
 const DETACHED_AGE: u32 = 15;
 /// How often a waiter with nobody ahead tries again at once after a lost race.
 const RETRIES: u32 = 1;
+
+impl Client {
+    /// Fails if the holders of `key` have agreed on another number of permits than `limit`.
+    pub(in crate::store::consul) fn check_limit(&mut self, key: &Key, limit: Limit, deadline: BootInstant) -> StoreResult<()> {
+        let tree = self.read(&self.url.dir(key)?, None, deadline)?;
+        match tree.admission(limit, wall_ms(), &[]) {
+            Eligibility::OtherLimit(permits) => Err(other_limit(self, &tree, permits)),
+            Eligibility::Beside(_) | Eligibility::Full => Ok(()),
+        }
+    }
+}
+
+fn other_limit(client: &Client, tree: &Subtree, permits: u32) -> StoreError {
+    let name = &client.url;
+    let path = shown(&tree.lock_key(), 120);
+    Config.error(format!(
+        "{name}: `{path}` is held with {permits} permits, and Consul needs all holders to agree; \
+         give --permits {permits}, or change it while nobody holds the key"
+    ))
+}
 
 impl ClaimOperation<'_> {
     /// Tries to acquire the key. While the agent is rate-limiting, a waiter gets its last `Waiting` result again.
@@ -77,7 +98,7 @@ impl ClaimOperation<'_> {
                     self.state.queue.is_settled &= losses == 0;
                     return self.not_granted(request, &tree);
                 }
-                Eligibility::OtherLimit(permits) => return Err(self.other_limit(&tree, permits)),
+                Eligibility::OtherLimit(permits) => return Err(other_limit(self.client, &tree, permits)),
             };
             let holder = self.new_holder(request)?;
             let extent = if request.limit.is_exclusive() { tree.lock_key() } else { self.dir.clone() };
@@ -100,15 +121,6 @@ impl ClaimOperation<'_> {
                 Commit::Conflict => losses += 1,
             }
         }
-    }
-
-    fn other_limit(&self, tree: &Subtree, permits: u32) -> StoreError {
-        let name = &self.client.url;
-        let path = shown(&tree.lock_key(), 120);
-        Config.error(format!(
-            "{name}: `{path}` is held with {permits} permits, and Consul needs all holders to agree; \
-             give --permits {permits}, or change it while nobody holds the key"
-        ))
     }
 
     /// Ends the claim's wait, and returns a grant with the token of `held` and the remaining lease of `fresh`.

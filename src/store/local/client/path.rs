@@ -14,9 +14,9 @@ use nix::dir::Dir;
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, open, openat, readlinkat};
 use nix::sys::stat::{FchmodatFlags, FileStat, Mode, SFlag, fchmodat, fstat, fstatat, mkdirat};
-use nix::unistd::{Gid, Group, Uid, User, geteuid};
+use nix::unistd::{AccessFlags, Gid, Group, Uid, User, access, geteuid};
 
-use crate::store::StoreResult;
+use crate::store::{StoreError, StoreResult};
 use crate::store::local::url::{LocalUrl, USE_DEDICATED, advice_for, group_name, user_name};
 use crate::sys::fs::chmod;
 use crate::{clock, sys};
@@ -75,6 +75,17 @@ pub(super) fn walk(url: &LocalUrl, create: bool) -> StoreResult<Option<(OwnedFd,
     Ok(Some((walk.at, stat)))
 }
 
+/// Fails as [`walk`] would if the store's directory is missing, and this user may not create it.
+pub(in crate::store::local) fn check_creatable(url: &LocalUrl) -> StoreResult<()> {
+    let Some(missing) = url.path.ancestors().take_while(|path| !path.exists()).last() else { return Ok(()) };
+    let (Some(parent), Some(name)) = (missing.parent(), missing.file_name()) else { return Ok(()) };
+    access(parent, AccessFlags::W_OK | AccessFlags::X_OK).map_err(|errno| not_created(url, name, parent, errno))
+}
+
+fn not_created(url: &LocalUrl, name: &OsStr, parent: &Path, errno: Errno) -> StoreError {
+    url.failed(&format!("create `{}` in {}", name.display(), parent.display()), errno)
+}
+
 struct Walk<'a> {
     url: &'a LocalUrl,
     /// The current directory, and its path for messages.
@@ -100,7 +111,7 @@ impl Walk<'_> {
                     );
                     return Err(url.config(why));
                 }
-                Err(errno) => return Err(url.failed(&format!("create `{}` in {path}", name.display()), errno)),
+                Err(errno) => return Err(not_created(url, name, &self.path, errno)),
             },
             opened => opened,
         };

@@ -151,6 +151,10 @@ impl Records for Router {
         self.confirm_record(deadline).map(|()| stored)
     }
 
+    fn peek_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<OnceRecord>> {
+        self.route(key, deadline, |node| node.peek_once_record(key, id, deadline))
+    }
+
     fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
         let stored = self.route(key, deadline, |node| node.offer(key, offer, deadline))?;
         self.confirm_record(deadline).map(|()| stored)
