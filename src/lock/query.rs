@@ -50,7 +50,9 @@ impl Answer {
     ) -> StoreResult<Self> {
         Ok(match request {
             OnceRequest::Read(id) => Self::Record(store.read_once(key, id, deadline)?, WallClocks::of(store)),
-            OnceRequest::Offer(record) => Self::Record(Some(store.offer_once(key, record, deadline)?), WallClocks::of(store)),
+            OnceRequest::Offer(record) => {
+                Self::Record(Some(store.offer_once(key, record, deadline)?), WallClocks::of(store))
+            }
             OnceRequest::List => Self::of_list(store.list_once(key, deadline))?,
             OnceRequest::Totals => Self::Totals(match store.totals(key, deadline) {
                 Err(error) if !error.is_transient() && error.kind != Cancelled => Box::default(),

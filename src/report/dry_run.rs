@@ -30,7 +30,10 @@ pub(crate) enum Forecast {
     },
     Wait(Hindrance),
     /// The run would end with `code`, if that is known, without starting its command.
-    NotRun { hindrance: Hindrance, code: Option<u8> },
+    NotRun {
+        hindrance: Hindrance,
+        code: Option<u8>,
+    },
     Refusal(Error),
     /// The store has refused this login a read.
     Unknown(Error),
@@ -124,7 +127,11 @@ impl DryRunView {
             verdict,
             why: why(forecast, run),
             code,
-            error: if let Forecast::Refusal(it) | Forecast::Unknown(it) = forecast { Some(it.to_string()) } else { None },
+            error: if let Forecast::Refusal(it) | Forecast::Unknown(it) = forecast {
+                Some(it.to_string())
+            } else {
+                None
+            },
             keys: run.keys.iter().map(ToString::to_string).collect(),
             store: settings.store.url.name(),
             store_source: origins.store.clone(),
@@ -143,7 +150,8 @@ impl DryRunView {
     }
 
     fn text(&self) -> String {
-        let with_code = |verdict: &str| self.code.map_or(String::from(verdict), |code| format!("{verdict} (exit code {code})"));
+        let with_code =
+            |verdict: &str| self.code.map_or(String::from(verdict), |code| format!("{verdict} (exit code {code})"));
         let verdict = match self.verdict {
             Verdict::Start => "would start".into(),
             Verdict::Wait => "would wait".into(),
@@ -156,7 +164,9 @@ impl DryRunView {
 
         let mut facts: Vec<_> = self.notes.iter().map(|note| ("note", note.clone())).collect();
         facts.push(("store", format!("{}, {source}", self.store)));
-        facts.extend(self.settings.iter().map(|it| ("config", format!("{} = {}, from {}", it.name, it.value, it.source))));
+        facts.extend(
+            self.settings.iter().map(|it| ("config", format!("{} = {}, from {}", it.name, it.value, it.source))),
+        );
         facts.extend(self.id.clone().map(|id| ("id", id)));
         facts.extend(self.next.clone().map(|next| ("next", next)));
 
@@ -181,12 +191,13 @@ fn why(forecast: &Forecast, run: &RunSettings) -> String {
         }
         Forecast::Wait(hindrance @ Hindrance::Grace(_)) | Forecast::NotRun { hindrance, .. } => hindrance.text(run),
         Forecast::Wait(hindrance) => {
-            let limit = run.wait.filter(|wait| !wait.is_zero()).map(|wait| format!("; it gives up after {}", short(wait)));
+            let limit =
+                run.wait.filter(|wait| !wait.is_zero()).map(|wait| format!("; it gives up after {}", short(wait)));
             hindrance.text(run) + &limit.unwrap_or_default()
         }
         // The whole message follows on stderr.
         Forecast::Refusal(error) => error.text.split("; ").next().unwrap_or_default().into(),
-        Forecast::Unknown(_) => "the store refuses this login, or denies it the rights of `rlock inspect`".into(),
+        Forecast::Unknown(_) => "the store does not let this login read the key's state".into(),
     }
 }
 

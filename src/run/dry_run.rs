@@ -151,7 +151,12 @@ impl Rehearsal<'_> {
     }
 
     /// Answers `query` about the key at `index`. The inner error is one that a run goes on after.
-    fn answer(&mut self, index: usize, query: &Query, store: &mut ReadOnlyStore) -> Passage<Result<Answer, StoreError>> {
+    fn answer(
+        &mut self,
+        index: usize,
+        query: &Query,
+        store: &mut ReadOnlyStore,
+    ) -> Passage<Result<Answer, StoreError>> {
         let member = &self.context.members[self.context.members.of_key(index)];
         if let Some(presence) = self.context.presence(index, query) {
             return Ok(Ok(Answer::Presence(presence)));

@@ -66,7 +66,8 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
         run.keys.dedup();
         store.grace_with_past = store.grace_with_past.map(|_| timing::grace_with_past(run.ttl));
         run.refusal = Refusal::of(run, store::given_url(&cli.global, sources).as_ref())?;
-        run.dry_run = matches!(&cli.task, TaskArgs::Run(args) if args.dry_run).then(|| Origins::of(&cli.global, sources));
+        run.dry_run =
+            matches!(&cli.task, TaskArgs::Run(args) if args.dry_run).then(|| Origins::of(&cli.global, sources));
     }
 
     input_warnings.extend(warnings::about(cli, sources, &task));

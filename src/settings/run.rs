@@ -160,7 +160,8 @@ impl RunSettings {
 
     /// When the job's next period begins, in milliseconds since 1970, and the time zone of its schedule.
     pub(crate) fn next_period(&self) -> Option<(u64, TimeZone)> {
-        let of_id = |once: &OnceSettings| Some((once.invocation.cadence.as_ref()?.ends_ms()?, once.invocation.zone.clone()));
+        let of_id =
+            |once: &OnceSettings| Some((once.invocation.cadence.as_ref()?.ends_ms()?, once.invocation.zone.clone()));
         let of_timetable = |it: &Timetable| Some((it.following(self.launched_ms)?.0, it.zone()));
         self.once.as_ref().and_then(of_id).or_else(|| of_timetable(self.timetable.as_ref()?))
     }

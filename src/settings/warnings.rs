@@ -173,7 +173,9 @@ fn about_age(given: &Given<'_>) -> Option<String> {
 /// Returns the alternative to `--json`, if `task` prints no JSON.
 fn about_json(task: &Task) -> Option<&'static str> {
     match task {
-        Task::Run(run) if run.report.is_none() && run.dry_run.is_none() => Some("--report - prints the outcome as JSON"),
+        Task::Run(run) if run.report.is_none() && run.dry_run.is_none() => {
+            Some("--report - prints the outcome as JSON")
+        }
         Task::Retire { .. } | Task::Import(_) | Task::Init => Some("the exit code tells the outcome"),
         Task::Freeze(_) | Task::Unfreeze { .. } => Some("`status --json` shows which keys are frozen"),
         Task::Metrics { .. } => Some("`stats` and `list` print the same figures as JSON"),

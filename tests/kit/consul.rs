@@ -198,6 +198,11 @@ impl TestStore for ConsulPrefix {
         consul_url(&[self.agent.port], &self.prefix)
     }
 
+    fn writes(&self) -> String {
+        let all = self.agent.call("GET", &format!("kv/{}/?recurse", self.prefix), "");
+        all.as_array().into_iter().flatten().map(|pair| format!("{} {}\n", pair["Key"], pair["ModifyIndex"])).collect()
+    }
+
     fn hold_in_a_higher_layout(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
         let ttl = ms.map_or(String::new(), |ms| format!("{}ms", ms.max(2000)));
         let terms = json!({"Name": "rlock at 'job'", "TTL": ttl, "LockDelay": "0s"});

@@ -42,6 +42,10 @@ impl TestStore for Deployed {
         self.0.hold_in_a_higher_layout(ms)
     }
 
+    fn writes(&self) -> String {
+        self.0.writes()
+    }
+
     fn await_contenders(&self, key: &str, count: usize) {
         self.0.await_contenders(key, count);
     }

@@ -132,6 +132,17 @@ impl TestStore for Redis {
         Box::new(move || redis::Cmd::get("job").query(&mut clients[0].clone()).unwrap())
     }
 
+    fn writes(&self) -> String {
+        if let Deployment::Other(place) = &self.deployment {
+            return place.writes();
+        }
+        let count = |connection: &mut redis::Connection| {
+            let info: String = redis::cmd("INFO").arg("persistence").query(connection).unwrap();
+            info.lines().find(|line| line.starts_with("rdb_changes_since_last_save:")).unwrap().to_owned()
+        };
+        self.connections.borrow_mut().iter_mut().map(count).collect()
+    }
+
     /// A quorum stores nothing of a waiter, so watch a server for claims that retry.
     fn await_contenders(&self, key: &str, count: usize) {
         if let Deployment::Other(place) = &self.deployment {

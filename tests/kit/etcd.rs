@@ -131,6 +131,12 @@ impl TestStore for Etcd {
         etcd_url(&[self.port])
     }
 
+    /// Deletions are left out, since leases expire by themselves.
+    fn writes(&self) -> String {
+        let names = ["etcd_mvcc_put_total", "etcd_debugging_lease_granted_total"];
+        format!("{:?}", names.map(|name| until("etcd shows its metrics", || self.metric(name))))
+    }
+
     fn hold_in_a_higher_layout(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
         let granted = ms.map(|ms| self.etcdctl(&format!("lease grant {}", ms.div_ceil(1000))));
         let lease = granted.as_ref().map_or("0", |line| line.split(' ').nth(1).unwrap());

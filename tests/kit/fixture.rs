@@ -6,6 +6,7 @@ use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 use crate::Calls as _;
@@ -52,6 +53,11 @@ pub trait TestStore {
         panic!("{} cannot hold a key for {ms:?} ms in a higher layout", self.url());
     }
 
+    /// A text that changes with every write to the store, even one that stores what was there.
+    fn writes(&self) -> String {
+        panic!("{} cannot show its writes", self.url());
+    }
+
     /// Waits until exactly `count` claims wait for `key`, in a store that has no queue to show them in.
     fn await_contenders(&self, key: &str, count: usize) {
         panic!("{} cannot tell whether {count} wait for {key}", self.url());
@@ -80,6 +86,11 @@ impl TestStore for Directory {
 
     fn url(&self) -> String {
         format!("local:{}", self.path().display())
+    }
+
+    fn writes(&self) -> String {
+        let listing = Command::new("find").arg(self.0.path()).args(["-printf", "%p %i %s %C@\n"]).output().unwrap();
+        String::from_utf8_lossy(&listing.stdout).into()
     }
 
     fn hold_in_a_higher_layout(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {

@@ -273,6 +273,11 @@ impl<const POOLED: bool> TestStore for Postgres<POOLED> {
         format!("postgres://127.0.0.1:{port}/{}?user=app", self.database)
     }
 
+    fn writes(&self) -> String {
+        let rows = ["keys", "claims", "records"].map(|name| format!("SELECT xmin, xmax, ctid FROM rlock.rlock_{name}"));
+        self.server.psql(&self.database, &rows.join(" UNION ALL ")).done().code(0).stdout
+    }
+
     fn hold_in_a_higher_layout(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
         let server = self.server.clone();
         let database = self.database.clone();

@@ -190,6 +190,14 @@ impl TestStore for ZooKeeper {
         self.url_at(self.port)
     }
 
+    /// The last transaction that has created or changed a node. The server deletes empty containers by itself.
+    fn writes(&self) -> String {
+        self.kazoo(
+            "def last(path):\n try: return max([zk.get(path)[1].mzxid] + [last(path + '/' + it) for it in zk.get_children(path)])\n \
+             except kazoo.exceptions.NoNodeError: return 0\nprint(last('/'))",
+        )
+    }
+
     fn hold_in_a_higher_layout(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
         let port = self.port;
         let job = format!("{}/job", self.chroot);

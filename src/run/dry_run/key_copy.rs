@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use crate::claim::{
-    AcquireRequest, AcquireResult, ClaimId, Detail, Entry, HighestBuild, Limit, Memory, Op, OpResult, RenewRequest, State,
+    AcquireRequest, AcquireResult, ClaimId, Detail, Entry, HighestBuild, Limit, Memory, Op, OpResult, RenewRequest,
+    State,
 };
 use crate::clock::ms;
 use crate::lock::query::Answer;

@@ -68,8 +68,11 @@ impl Rehearsal<'_> {
     fn take_turn(&mut self, id: MemberId) -> Passage {
         let RunContext { run, members, enclosing, .. } = &mut self.context;
         let member = &mut members[id];
-        let Some(outer) = member.outer.as_mut().filter(|outer| outer.info.limit != Limit::SHARED) else { return Ok(()) };
-        let failed = |error| ExitKind::Os.error(format!("{}: cannot read the turns: {error}", ticked(member.key.as_str())));
+        let Some(outer) = member.outer.as_mut().filter(|outer| outer.info.limit != Limit::SHARED) else {
+            return Ok(());
+        };
+        let failed =
+            |error| ExitKind::Os.error(format!("{}: cannot read the turns: {error}", ticked(member.key.as_str())));
 
         let turns = Turns::under(outer.id, &outer.claim_file).map_err(failed)?;
         outer.ancestors = turns.lineage(&enclosing.turn_ids(&member.key)).map_err(failed)?;

@@ -39,9 +39,19 @@ pub(super) fn find(
     id: &str,
     deadline: BootInstant,
 ) -> StoreResult<Option<OnceRecord>> {
-    let name = name_of(store, key, id);
     envelope::check_memory(envelope::WORKING_MEMORY)?;
     store.confirm(deadline)?;
+    peek(store, key, id, deadline)
+}
+
+/// Like [`find`], without the confirmation, which may take a write.
+pub(super) fn peek(
+    store: &mut dyn RecordStore,
+    key: &Key,
+    id: &str,
+    deadline: BootInstant,
+) -> StoreResult<Option<OnceRecord>> {
+    let name = name_of(store, key, id);
     let (_, records): (_, Vec<OnceRecord>) = read(store, &name, deadline)?;
     Ok(records.into_iter().find(|record| record.id == id))
 }

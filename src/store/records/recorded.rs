@@ -477,7 +477,7 @@ impl Records for Recorded {
     }
 
     fn peek_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<OnceRecord>> {
-        self.read_once(key, id, deadline)
+        once::peek(self.store.as_mut(), key, id, deadline)
     }
 
     fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {

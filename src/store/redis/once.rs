@@ -100,7 +100,12 @@ impl Client {
     }
 
     /// Runs `reads` on the server that has `key`. Fails if one of them does.
-    fn read_all_of<const N: usize>(&mut self, key: &Key, reads: [Cmd; N], deadline: BootInstant) -> StoreResult<[Value; N]> {
+    fn read_all_of<const N: usize>(
+        &mut self,
+        key: &Key,
+        reads: [Cmd; N],
+        deadline: BootInstant,
+    ) -> StoreResult<[Value; N]> {
         let request = [(key, reads.to_vec())];
         self.read_keys((Purpose::Inspect, Some(key)), deadline, |connection, mode| {
             let replies = read(connection, *mode, &request)?.into_iter().map(Value::extract_error);

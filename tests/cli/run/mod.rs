@@ -3,6 +3,7 @@
 mod background;
 mod background_errors;
 mod command_line;
+mod dry_run;
 mod emptied_stdout;
 mod exit_codes;
 mod hidepid;

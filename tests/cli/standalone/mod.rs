@@ -4,6 +4,7 @@ mod alerts;
 mod blocked_keys;
 mod damaged_keys;
 mod descriptors;
+mod dry_run;
 mod errors;
 mod evictions;
 mod force_release;

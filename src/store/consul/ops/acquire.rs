@@ -24,7 +24,12 @@ const RETRIES: u32 = 1;
 
 impl Client {
     /// Fails if the holders of `key` have agreed on another number of permits than `limit`.
-    pub(in crate::store::consul) fn check_limit(&mut self, key: &Key, limit: Limit, deadline: BootInstant) -> StoreResult<()> {
+    pub(in crate::store::consul) fn check_limit(
+        &mut self,
+        key: &Key,
+        limit: Limit,
+        deadline: BootInstant,
+    ) -> StoreResult<()> {
         let tree = self.read(&self.url.dir(key)?, None, deadline)?;
         match tree.admission(limit, wall_ms(), &[]) {
             Eligibility::OtherLimit(permits) => Err(other_limit(self, &tree, permits)),

@@ -16,8 +16,8 @@ use nix::fcntl::{AtFlags, OFlag, open, openat, readlinkat};
 use nix::sys::stat::{FchmodatFlags, FileStat, Mode, SFlag, fchmodat, fstat, fstatat, mkdirat};
 use nix::unistd::{AccessFlags, Gid, Group, Uid, User, access, geteuid};
 
-use crate::store::{StoreError, StoreResult};
 use crate::store::local::url::{LocalUrl, USE_DEDICATED, advice_for, group_name, user_name};
+use crate::store::{StoreError, StoreResult};
 use crate::sys::fs::chmod;
 use crate::{clock, sys};
 
