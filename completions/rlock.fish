@@ -386,10 +386,10 @@ complete -c rlock -n "__fish_rlock_using_subcommand status" -s q -l quiet -d 'Pr
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand status" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__fish_rlock_using_subcommand history" -s k -l key -d 'A key by its exact name, never a glob; may be repeated' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l since -d 'Show only entries newer than this, such as 24h, yesterday, 03:00 or \'2026-12-29 14:05\' in local time' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l lines -d 'Show only the last N entries' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l name -d 'Show only the runs that have this --name' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand history" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -455,9 +455,9 @@ complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s q -l quiet -d 'D
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -s k -l key -d 'A key by its exact name, never a glob; may be repeated' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l job -d 'Retire only this job of the key: NAME, NAME@SCHEDULE, or @SCHEDULE if it has no name' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l host -d 'Dismiss only the failures on this host, of all jobs or of --job; the expectations stay' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand retire" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -470,6 +470,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand retire" -l tls-server-name -
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l dismiss -d 'Dismiss the failures and missed runs so far, of all jobs or of --job, and expect the next run'
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -s q -l quiet -d 'Do not name what was retired or dismissed'
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -s h -l help -d 'Print help (see more with \'--help\')'

@@ -52,20 +52,21 @@ use self::jobs::{
 };
 pub(crate) use self::jobs::{Jobs, MOST_JOBS};
 pub(crate) use self::log::{
-    ALREADY_DONE, FAILURE_KEPT_FOR, KEPT_FAILURES, LeaseEnd, Losses, MOST_MINOR_ENTRIES, RECENT_RUNS, Span, keep_newest,
+    ALREADY_DONE, FAILURE_KEPT_FOR, KEPT_FAILURES, LeaseEnd, Losses, MOST_MINOR_ENTRIES, RECENT_RUNS, RetiredItems,
+    Span, keep_newest,
 };
 pub use self::log::{
     Cause, History, LogEntry, LogEvent, LossDating, MOST_ENTRIES, Retention, RunResult, RunVerdict, word,
 };
 use self::run::Run;
+#[cfg(test)]
+pub(crate) use self::schedule::due::Due;
 pub(crate) use self::schedule::once_per::{KeySet, OncePer};
 pub(crate) use self::stored::Preview;
 pub(crate) use self::totals::Excerpt;
 use self::totals::Freezes;
 pub use self::totals::{BUCKETS_MS, Histogram, Totals};
 pub(crate) use self::totals::{FoldUrgency, QueuedEntry};
-#[cfg(test)]
-pub(crate) use self::{log::RetiredItems, schedule::due::Due};
 
 /// The members of a stored object that only a newer rlock knows. They are written back as they are.
 type Unknown = std::collections::BTreeMap<String, serde_json::Value>;

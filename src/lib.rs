@@ -143,15 +143,15 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
         Task::Ttl { keys, ms } => subcommand::ttl::ttl(&settings, &keys, ms),
         Task::Status { patterns, watch: false } => subcommand::status::status(&settings, &patterns),
         Task::Status { patterns, watch: true } => subcommand::watch::status(&settings, patterns),
-        Task::History { keys, name, selection } => {
-            subcommand::history::history(&settings, &keys, name.as_deref(), selection)
+        Task::History { operands, name, selection } => {
+            subcommand::history::history(&settings, &operands, name.as_deref(), selection)
         }
         Task::Stats { patterns, since } => subcommand::stats::stats(&settings, &patterns, since),
         Task::Check { keys, name, thresholds } => {
             subcommand::check::check(&settings, &keys, name.as_deref(), thresholds)
         }
         Task::Metrics { patterns, output } => subcommand::metrics::metrics(&settings, &patterns, output.as_deref()),
-        Task::Retire { keys, target } => subcommand::retire::retire(&settings, &keys, &target),
+        Task::Retire { operands, target } => subcommand::retire::retire(&settings, &operands, &target),
         Task::Init => subcommand::init::init(&settings),
         Task::Export(patterns) => subcommand::transfer::export(&settings, &patterns),
         Task::Import(files) => subcommand::transfer::import(&settings, &files),

@@ -23,6 +23,7 @@ mod jobs;
 pub(crate) mod list;
 mod locking_processes;
 pub(crate) mod metrics;
+mod operands;
 mod paused;
 mod read_ahead;
 pub(crate) mod release;

@@ -50,6 +50,7 @@ pub(crate) const WORKS: &[Work<'_>] = &[
     Work::new("stats", "rlock stats"),
     Work::new("history", "rlock history"),
     Work::new("history-10-lines", "rlock history -n 10"),
+    Work::new("history-pattern", "rlock history 'job-*'"),
     Work::new("list", "rlock list"),
     Work::new("list-all", "rlock list --all '*'"),
     Work::new("inspect", "rlock inspect job-1"),
@@ -75,4 +76,6 @@ pub(crate) const WORKS: &[Work<'_>] = &[
     Work::new("unfreeze", UNFREEZE).between(FREEZE, ""),
     Work::new("status-failing-on-one-key", "rlock status job-4").between(FAILURES, ""),
     Work::new("retire-50-names", "rlock retire job-{0..49}"),
+    Work::new("retire-host-pattern", "rlock retire --host gone '*'"),
+    Work::new("retire-pattern", "rlock retire '*'"),
 ];

@@ -180,6 +180,7 @@ fn adapt_global(subcommand: &str, arg: Arg) -> Arg {
         ("quiet", "release" | "force-release") => "Suppress messages about waiting",
         ("quiet", "freeze") => "Do not name the keys or the commands that are waited for",
         ("quiet", "unfreeze") => "Name only the freezes that remain, or that were not your own",
+        ("quiet", "retire") => "Do not name what was retired or dismissed",
         ("quiet", "export") => "Print only errors on stderr, as for a backup from cron",
         ("quiet", "init") => "Do not say that the tables were created",
         ("quiet", "import") => "Print neither the progress nor the summary",
@@ -199,7 +200,7 @@ fn affects(id: &str, subcommand: &str) -> bool {
         is_window || matches!(subcommand, "run" | "hold" | "acquire" | "renew" | "release" | "force-release");
     match id {
         _ if subcommand == "completions" => false,
-        "quiet" => !matches!(subcommand, "renew" | "inspect" | "ttl" | "history" | "retire" | "doctor"),
+        "quiet" => !matches!(subcommand, "renew" | "inspect" | "ttl" | "history" | "doctor"),
         "trace" => true,
         _ if subcommand == "fence" => false,
         "verbose" => {

@@ -14,7 +14,7 @@ pub(super) fn add(subcommand: Command) -> Command {
     if !subcommand.get_positionals().any(|arg| arg.get_id() == OPERANDS) {
         return subcommand;
     }
-    let needs_key = !matches!(subcommand.get_name(), "history" | "check");
+    let needs_key = subcommand.get_name() != "check";
     let option = Arg::new(OPTION)
         .short('k')
         .long("key")
@@ -32,9 +32,7 @@ pub(super) fn add(subcommand: Command) -> Command {
 /// Stores the positional and the `-k` keys in `task`, in command-line order. `matches` are the subcommand's.
 pub(super) fn merge(task: &mut TaskArgs, matches: &ArgMatches) {
     let keys = match task {
-        TaskArgs::Inspect { keys, .. }
-        | TaskArgs::Ttl { keys, .. }
-        | TaskArgs::Monitor(MonitorArgs::History { keys, .. } | MonitorArgs::Retire { keys, .. }) => keys,
+        TaskArgs::Inspect { keys, .. } | TaskArgs::Ttl { keys, .. } => keys,
         TaskArgs::Monitor(MonitorArgs::Check(args)) => &mut args.keys,
         TaskArgs::ForceRelease(args) => &mut args.keys,
         _ => return,

@@ -47,10 +47,15 @@ pub enum MonitorArgs {
     /// Prints the key's log, oldest first and in the local time zone: grants, how each run ended, losses, and who
     /// force-released whom. The logs of several keys are merged. The last failure stays in the log until a success has
     /// followed.
+    ///
+    /// A PATTERN that is the exact name of a key on record means only that key.
     #[command(after_long_help = AFTER_HISTORY)]
     History {
-        /// The keys; all by default
-        #[arg(value_name = "KEY", value_hint = ValueHint::Other)]
+        /// Include only these keys, or those that match these globs: * ? [a-z]
+        #[arg(value_name = "PATTERN", value_hint = ValueHint::Other)]
+        patterns: Vec<OsString>,
+        /// A key by its exact name, never a glob; may be repeated
+        #[arg(short, long = "key", value_name = "KEY", display_order = 0, value_hint = ValueHint::Other)]
         keys: Vec<OsString>,
         /// Show only entries newer than this, such as 24h, yesterday, 03:00 or '2026-12-29 14:05' in local time
         #[arg(long, value_name = "DUR|DATE", value_hint = ValueHint::Other, allow_negative_numbers = true)]
@@ -106,11 +111,17 @@ pub enum MonitorArgs {
     /// Without options, no job of the key is overdue or failing any more. The lock, tokens, done IDs and log stay as
     /// they are. After its next run that is not skipped, a job appears in the status again.
     ///
+    /// A glob passes over the keys that have nothing to end. A PATTERN that is the exact name of a key on record means
+    /// only that key. Each change is named on stderr.
+    ///
     /// For each failure and each overdue job, `rlock status` prints the options that end only this problem.
     #[command(after_long_help = AFTER_RETIRE)]
     Retire {
-        /// The keys
-        #[arg(value_name = "KEY", required = true, value_hint = ValueHint::Other)]
+        /// The keys, or globs that match them: * ? [a-z]
+        #[arg(value_name = "PATTERN", required_unless_present = "keys", value_hint = ValueHint::Other)]
+        patterns: Vec<OsString>,
+        /// A key by its exact name, never a glob; may be repeated
+        #[arg(short, long = "key", value_name = "KEY", display_order = 0, value_hint = ValueHint::Other)]
         keys: Vec<OsString>,
         /// Retire only this job of the key: NAME, NAME@SCHEDULE, or @SCHEDULE if it has no name
         #[arg(long, value_name = "JOB", display_order = 1, value_hint = ValueHint::Other)]
@@ -157,7 +168,8 @@ const AFTER_HISTORY: &str = concat!(
 
 Examples:
   rlock history job:backup
-  rlock history --failed --since 24h"
+  rlock history --failed --since 24h
+  rlock history -n 20 'job:*'"
 );
 
 const AFTER_STATS: &str = concat!(
@@ -219,7 +231,7 @@ Examples:
 const AFTER_RETIRE: &str = concat!(
     "Exit codes:
   0    every job is retired, or its problems are dismissed
-  1    at least one is unknown, is still expected, or has nothing to dismiss",
+  1    at least one is unknown or still expected, or a key or a whole glob has nothing to end",
     common_codes!(64, 69, 70, 71, 77),
     "
   78   bad configuration, or a log that is turned off or damaged
@@ -228,5 +240,6 @@ Examples:
   rlock retire --dismiss job:backup
   rlock retire job:backup
   rlock retire --job prune job:backup
-  rlock retire --host web2 job:backup"
+  rlock retire --host web2 '*'
+  rlock retire 'test:*'"
 );

@@ -164,11 +164,11 @@ impl Fleet {
                 subcommand::check::check(&settings, &keys, name.as_deref(), thresholds)?
             }
             Task::Metrics { patterns, .. } => subcommand::metrics::metrics(&settings, &patterns, None)?,
-            Task::History { keys, name, selection } => {
-                subcommand::history::history(&settings, &keys, name.as_deref(), selection)?
+            Task::History { operands, name, selection } => {
+                subcommand::history::history(&settings, &operands, name.as_deref(), selection)?
             }
             Task::Inspect { keys, .. } => subcommand::inspect::inspect(&settings, &keys)?,
-            Task::Retire { keys, target } => subcommand::retire::retire(&settings, &keys, &target)?,
+            Task::Retire { operands, target } => subcommand::retire::retire(&settings, &operands, &target)?,
             _ => panic!("this subcommand is not simulated"),
         };
         Ok(exit.into())

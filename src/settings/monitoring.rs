@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::given::Given;
 use super::sources::Sources;
 use super::table::{self, AGE};
-use super::{Patterns, Since, Task, retire, values};
+use super::{Operands, Patterns, Since, Task, retire, values};
 use crate::cli::{Global, MonitorArgs};
 use crate::exit::{Error, ExitKind};
 use crate::file::STDOUT;
@@ -43,17 +43,18 @@ pub(super) fn task(args: &MonitorArgs, now: Duration, warnings: &mut Vec<String>
         |name, text: &Option<String>| text.as_ref().map(|it| values::count(&Given::from_cli(name, it))).transpose();
     Ok(match args {
         MonitorArgs::Status { patterns, watch } => Task::Status { patterns: Patterns::parse(patterns)?, watch: *watch },
-        MonitorArgs::Retire { keys, job, host, dismiss, .. } => {
-            Task::Retire { keys: values::keys(keys)?, target: retire::target(job.as_ref(), host.as_ref(), *dismiss)? }
-        }
-        MonitorArgs::History { keys, since, lines, failed, name } => Task::History {
+        MonitorArgs::Retire { patterns, keys, job, host, dismiss } => Task::Retire {
+            operands: Operands::parse(keys, patterns)?,
+            target: retire::target(job.as_ref(), host.as_ref(), *dismiss)?,
+        },
+        MonitorArgs::History { patterns, keys, since, lines, failed, name } => Task::History {
             name: job_name(name.as_ref())?,
             selection: Selection {
                 since: Since::parse(since.as_ref(), now, warnings)?,
                 lines: number("-n", lines)?,
                 failed: *failed,
             },
-            keys: values::keys(keys)?,
+            operands: Operands::parse(keys, patterns)?,
         },
         MonitorArgs::Stats { patterns, since } => {
             Task::Stats { patterns: Patterns::parse(patterns)?, since: Since::parse(since.as_ref(), now, warnings)? }

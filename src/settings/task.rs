@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{FreezeSettings, Patterns, RunSettings, Selection, Since, Thresholds};
+use super::{FreezeSettings, Operands, Patterns, RunSettings, Selection, Since, Thresholds};
 use crate::claim::ClaimId;
 use crate::cli::Format;
 use crate::job::RetireTarget;
@@ -43,7 +43,7 @@ pub enum Task {
     /// Show the state of the jobs, and with `watch` refresh it until interrupted.
     Status { patterns: Patterns, watch: bool },
     /// Show the selected entries of the keys' logs, or only those of the job `name`.
-    History { keys: Vec<Key>, name: Option<String>, selection: Selection },
+    History { operands: Operands, name: Option<String>, selection: Selection },
     /// Summarise the runs on the keys.
     Stats { patterns: Patterns, since: Since },
     /// Check the keys, or only their job `name`.
@@ -51,7 +51,7 @@ pub enum Task {
     /// Write the metrics of the keys, to `output` or to stdout.
     Metrics { patterns: Patterns, output: Option<PathBuf> },
     /// Retire jobs of the keys.
-    Retire { keys: Vec<Key>, target: RetireTarget },
+    Retire { operands: Operands, target: RetireTarget },
     /// Create the store's tables.
     Init,
     /// Print the records of the keys.

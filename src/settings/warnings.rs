@@ -106,11 +106,10 @@ fn names(task: &Task) -> Vec<(&'static str, &str)> {
             let name = run.once_name.iter().map(|name| ("name", name.as_str()));
             of_keys(&run.keys).into_iter().chain(id).chain(name).collect()
         }
-        Task::Inspect { keys, .. }
-        | Task::Ttl { keys, .. }
-        | Task::History { keys, .. }
-        | Task::Check { keys, .. }
-        | Task::Retire { keys, .. } => of_keys(keys),
+        Task::Inspect { keys, .. } | Task::Ttl { keys, .. } | Task::Check { keys, .. } => of_keys(keys),
+        Task::History { operands, .. } | Task::Retire { operands, .. } => {
+            [of_keys(&operands.keys), of_patterns(&operands.patterns)].concat()
+        }
         Task::Freeze(freeze) => of_patterns(freeze.patterns.given()),
         Task::ForceRelease(force) => of_keys(&force.keys),
         Task::Doctor(DoctorTask::Diagnose(doctor)) => of_keys(&doctor.key),

@@ -15,6 +15,11 @@ pub(crate) fn has_wildcard(name: &str) -> bool {
     name.contains(['*', '?', '['])
 }
 
+/// Whether `text` has neither a wildcard nor a backslash, and so selects only itself.
+pub(crate) fn is_plain(text: &str) -> bool {
+    literal_prefix(Some(text)) == text
+}
+
 /// Returns the part of `pattern` before its first special character. Every matching key has this prefix.
 pub(crate) fn literal_prefix(pattern: Option<&str>) -> &str {
     pattern.and_then(|pattern| pattern.split(['*', '?', '[', '\\']).next()).unwrap_or_default()

@@ -4,7 +4,7 @@ mod fold;
 mod select;
 mod table;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use serde::Serialize;
 
@@ -12,12 +12,13 @@ use self::fold::Line;
 use self::select::{SelectedLog, SelectedLogs, read};
 use self::table::{table, token};
 use super::client::RetryingClient;
+use super::operands::NamesAndGlobs;
 use crate::claim::{ClaimId, Owner};
 use crate::exit::{Exit, ExitKind};
 use crate::job::{Cause, LogEntry, LogEvent, RunVerdict};
-use crate::key::Key;
-use crate::report::{Notice, Screen};
-use crate::settings::{Selection, Settings};
+use crate::report::{Notice, Screen, ticked};
+use crate::settings::{Operands, Selection, Settings};
+use crate::store::Scope;
 use crate::text::instant;
 
 #[derive(Serialize)]
@@ -78,39 +79,47 @@ struct EntryView<'a> {
     owner: Owner,
 }
 
-/// Prints the selected log entries of `keys`, oldest first. With no keys, covers every key that has a log. With a
-/// `name`, covers only that job.
+/// Prints the selected log entries of the `operands`, oldest first. Without any, covers every key that has a log.
+/// With a `name`, covers only that job.
 pub(crate) fn history(
     settings: &Settings,
-    keys: &[Key],
+    operands: &Operands,
     name: Option<&str>,
     selection: Selection,
 ) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     let width = Screen::width();
     let is_folded = width.is_some() && !settings.output.json;
-    let SelectedLogs { selected: logs, count, damage } = read(&mut client, keys, name, selection, is_folded)?;
+    let wanted = NamesAndGlobs::of(&mut client, operands, Scope::Logged)?;
+    let SelectedLogs { selected: logs, mut found, damage } = read(&mut client, &wanted, name, selection, is_folded)?;
+    let named: HashSet<_> = wanted.names.values().collect();
     let mut all = Vec::<Line<'_>>::new();
     let mut cut_logs = 0;
     for log @ SelectedLog { key, cut_runs, cut_skips, is_log_empty, last_success_ms, .. } in &logs {
+        let is_named = named.contains(key);
         let key = key.as_str();
         let lines = log.lines(is_folded);
         let is_cut = (*cut_runs > 0 || *cut_skips > 0) && selection.lines.is_none_or(|most| most > lines.len());
-        if keys.is_empty() {
+        if !is_named {
             cut_logs += usize::from(is_cut);
         } else if *is_log_empty && lines.is_empty() {
             client.logger.log(&Notice::EmptyLog(key, *last_success_ms));
             client.note_default_store();
-            client.hint_at_list(key);
         } else if is_cut {
             client.logger.log(&Notice::LogCut(key, *cut_runs, *cut_skips));
         }
         all.extend(lines);
     }
     if cut_logs > 0 {
-        let at_least = if logs.len() < count { "at least " } else { "" };
+        let count = found.iter().filter(|key| !wanted.names.contains_key(key)).count();
+        let at_least = if logs.len() < count + named.len() { "at least " } else { "" };
         let text = format!("{at_least}{cut_logs} of {count} logs no longer have all runs; name a key to see how many");
         client.logger.log(&Notice::Warning(&text));
+    }
+    found.extend(damage.keys().map(|(key, _)| key.clone()));
+    for pattern in wanted.unmatched(&mut client, &found)? {
+        client.logger.log(&Notice::Warning(&format!("no key that matches {} has log entries", ticked(pattern))));
+        client.note_default_store();
     }
     all.sort_by_cached_key(|line| line.entry.at_ms);
     let all = &all[selection.lines.map_or(0, |lines| all.len().saturating_sub(lines))..];
@@ -118,7 +127,7 @@ pub(crate) fn history(
         client.print(all.iter().map(|line| view(line.key, &line.entry)), || table(all, width))?;
     } else if logs.iter().any(|selected| !selected.is_log_empty) {
         client.note_nothing_found("no entry matches the options");
-    } else if keys.is_empty() {
+    } else if operands.is_empty() {
         client.note_default_store();
         client.note_nothing_found("no key has entries");
         client.note_unsearched();

@@ -1,118 +1,209 @@
 //! `rlock retire`: writes to a key's log that a job is no longer expected, or that a failure is dismissed.
 
-use std::collections::BTreeSet;
+mod plan;
 
+use std::cmp;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use self::plan::Plan;
 use super::client::RetryingClient;
+use super::damage::why_damaged;
 use super::jobs;
+use super::operands::NamesAndGlobs;
+use super::read_ahead::ReadAhead;
+use super::search::search;
 use crate::claim::Owner;
 use crate::exit::{Error, Exit, ExitKind};
-use crate::job::{Health, JobSchedule, JobState, LogEntry, Problem, RetireTarget, host_of};
+use crate::job::{Configured, History, LogEntry, RetireTarget};
 use crate::key::Key;
-use crate::report::job::{RECENT_ENTRIES, effects, health};
-use crate::report::{Notice, ticked};
+use crate::report::job::{RECENT_ENTRIES, health};
+use crate::report::{KeyView, Notice, ticked};
 use crate::run::new_claim_id;
-use crate::settings::Settings;
-use crate::store::{Appended, glob};
+use crate::settings::{Operands, Patterns, Settings};
+use crate::store::bulk::MOST_KEYS;
+use crate::store::{Appended, KeyStatus, Scope};
 use crate::suggestion;
-use crate::text::quoted;
 
-/// Retires the jobs of each key. Exits 1 if a key has no such job, or the job could not be retired.
-pub(crate) fn retire(settings: &Settings, keys: &[Key], target: &RetireTarget) -> anyhow::Result<Exit> {
+/// Ends `target` on each selected key. Tries all keys even if some fail, and returns the highest exit code. That is 1
+/// if a named key or a whole glob has nothing to end, or if the config file expects a job.
+pub(crate) fn retire(settings: &Settings, operands: &Operands, target: &RetireTarget) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     jobs::require_log(&client)?;
-    let mut code = ExitKind::Ok;
-    for key in keys {
-        let refusal = retire_one(&mut client, key, target, settings)?;
-        if let Some(why) = refusal {
-            let what = if target.dismiss { "dismissed" } else { "retired" };
-            client.logger.log(&Notice::Warning(&format!("{} is not {what}: {why}", ticked(key.as_str()))));
-            code = ExitKind::No;
-        }
+    let selected = NamesAndGlobs::of(&mut client, operands, Scope::Jobs)?;
+    let mut locks = match &selected.globs {
+        Some(globs) => find(&mut client, globs, settings)?,
+        None => BTreeMap::new(),
+    };
+    let keys: Vec<_> = BTreeSet::from_iter(locks.keys().chain(selected.names.keys())).into_iter().cloned().collect();
+
+    let mut retirement = Retirement {
+        client,
+        settings,
+        target,
+        names: &selected.names,
+        metadata: Owner::this_process(None).to_members(),
+        unconfirmed: VecDeque::new(),
+        reported: BTreeSet::new(),
+        worst: ExitKind::Ok,
+    };
+    for batch in keys.chunks(MOST_KEYS) {
+        retirement.end_all(batch, &mut locks).inspect_err(|_| retirement.name_unconfirmed())?;
+        // Let stderr catch up, since the logger drops lines once too many wait.
+        retirement.client.flush();
     }
-    Ok(code.exit())
+    for pattern in selected.unmatched(&mut retirement.client, &retirement.reported)? {
+        retirement.refuse_glob(pattern);
+    }
+    Ok(retirement.worst.exit())
 }
 
-/// Retires the selected jobs or failures of `key`. Returns the reason if nothing was retired.
-fn retire_one(
+/// Returns the keys that `status` reads for `globs`, each with its lock if the search has read that.
+fn find(
     client: &mut RetryingClient<'_>,
-    key: &Key,
-    target: &RetireTarget,
+    globs: &Patterns,
     settings: &Settings,
-) -> anyhow::Result<Option<String>> {
-    let configured = settings.audit.configured(key);
-    let log = client.history(key, RECENT_ENTRIES)?;
-    // Inspect the lock, the only sign of a job whose first run is still going. Ignore errors: the user may lack
-    // permission.
-    let lock = client.inspect(key).ok().map(|status| client.view(key, &status));
-    let before = health(&log, lock.as_ref(), &configured);
-    let ends = before.ends(target);
-    if target.is_whole_key() && settings.expected.contains_key(key)
-        || ends.jobs.iter().any(|it| before.is_kept_by_table(it))
-    {
-        return Ok(Some("the config file expects this job; first remove the job's table from that file".into()));
+) -> anyhow::Result<BTreeMap<Key, Option<KeyStatus>>> {
+    let expected = settings.expected.keys().filter(|key| globs.selects(key.as_str()));
+    let (mut found, damage) = search(client, globs, |search| search.jobs(Scope::Jobs, expected))?;
+    // A key whose lock is damaged can still be retired.
+    found.extend(damage.keys().map(|(key, _)| (key.clone(), None)));
+    Ok(found)
+}
+
+/// A key whose entry is sent, and what was known of the key before.
+struct SentEntry {
+    key: Key,
+    log: History,
+    lock: Option<KeyView>,
+    configured: Configured,
+}
+
+struct Retirement<'a> {
+    client: RetryingClient<'a>,
+    settings: &'a Settings,
+    target: &'a RetireTarget,
+    /// The keys that the command line names. Globs have selected the others.
+    names: &'a BTreeMap<Key, Key>,
+    /// This process, as the author of the entries.
+    metadata: String,
+    /// The entries that have not been read back yet.
+    unconfirmed: VecDeque<SentEntry>,
+    /// The keys that a message has named, as changed or not.
+    reported: BTreeSet<Key>,
+    worst: ExitKind,
+}
+
+impl Retirement<'_> {
+    /// Writes an entry to each of `keys` that needs one. Then reads the logs back, because log writes are best effort.
+    fn end_all(&mut self, keys: &[Key], locks: &mut BTreeMap<Key, Option<KeyStatus>>) -> anyhow::Result<()> {
+        let mut logs = ReadAhead::new(keys);
+        let mut other_locks = ReadAhead::new(keys.iter().filter(|key| !locks.contains_key(key)));
+        for key in keys {
+            let sent = logs.history(&mut self.client, key, RECENT_ENTRIES).and_then(|log| {
+                // The lock is the only sign of a job whose first run is still going. Ignore errors: the user may lack
+                // permission.
+                let status = locks.remove(key).unwrap_or_else(|| other_locks.inspect(&mut self.client, key).ok());
+                let lock = status.map(|status| self.client.view(key, &status));
+                self.send(key, log, lock)
+            });
+            sent.or_else(|error| self.fail(key, error))?;
+        }
+
+        let mut logs = ReadAhead::new(self.unconfirmed.iter().map(|sent| &sent.key));
+        while let Some(sent) = self.unconfirmed.pop_front() {
+            match logs.history(&mut self.client, &sent.key, RECENT_ENTRIES) {
+                Ok(later) => self.confirm(&sent, &later),
+                Err(error) => self.fail(&sent.key, error).inspect_err(|_| self.unconfirmed.push_front(sent))?,
+            }
+        }
+        Ok(())
     }
-    if log.totals.count() == 0 && log.totals.failures().is_empty() && before.activity() != JobState::Running {
-        let never_ran = "it has never run; run it, or remove its table from the config file";
-        return Ok(Some(if settings.expected.contains_key(key) { never_ran.into() } else { unknown(key.as_str()) }));
+
+    /// Writes the entry that ends the target on `key`, if there is something to end.
+    fn send(&mut self, key: &Key, log: History, lock: Option<KeyView>) -> anyhow::Result<()> {
+        let configured = self.settings.audit.configured(key);
+        let before = health(&log, lock.as_ref(), &configured);
+        let is_named = self.names.contains_key(key);
+        if !is_named && plan::is_repeated(self.target, &log, &before) {
+            return Ok(());
+        }
+        match Plan::new(self.target, &log, &before, self.settings.expected.contains_key(key)) {
+            Plan::End(ends) => {
+                let new_entry = if self.target.is_whole_key() { LogEntry::retirement } else { LogEntry::dismissal };
+                let entry = new_entry(new_claim_id()?, self.metadata.clone()).with_ends(&ends);
+                if let Appended::Refused(error) = self.client.append(key, &entry)? {
+                    return Err(Error::from(error).into());
+                }
+                drop(before);
+                self.unconfirmed.push_back(SentEntry { key: key.clone(), log, lock, configured });
+            }
+            Plan::Nothing(why) if is_named => self.refuse(key, ExitKind::No, &why),
+            Plan::Nothing(_) => {}
+            Plan::Expected => {
+                let why = "the config file expects this job; first remove the job's table from that file";
+                self.refuse(key, ExitKind::No, why);
+            }
+        }
+        Ok(())
     }
-    if !target.is_whole_key() && ends.is_empty() {
-        return Ok(Some(not_found(&before, target)));
-    }
-    let new_note = if target.is_whole_key() { LogEntry::retirement } else { LogEntry::dismissal };
-    let note = new_note(new_claim_id()?, Owner::this_process(None).to_members()).with_ends(&ends);
-    if let Appended::Refused(error) = client.append(key, &note)? {
-        return Err(Error::from(error).into());
-    }
-    // Read the log back, because log writes are best effort.
-    let later = client.history(key, RECENT_ENTRIES)?;
-    let after = health(&later, lock.as_ref(), &configured);
-    let is_retired = if target.is_whole_key() { later.totals.expected.retired } else { after.ends(target).is_empty() };
-    if is_retired && target.dismiss && settings.output.quiet == 0 {
-        for job in troubled(&before).iter().filter(|job| target.selects(job)) {
-            let effect = effects::of_dismissal(job, &log, &before, &after);
-            client.logger.log(&Notice::Warning(&format!("{}: {effect}", ticked(key.as_str()))));
+
+    /// Says what an entry has changed, given the key's `later` log.
+    fn confirm(&mut self, SentEntry { key, log, lock, configured }: &SentEntry, later: &History) {
+        let target = self.target;
+        let after = health(later, lock.as_ref(), configured);
+        let has_ended =
+            if target.is_whole_key() { later.totals.expected.retired } else { after.ends(target).is_empty() };
+        if !has_ended {
+            return self.refuse(key, ExitKind::No, "it has just run again, or this user cannot write its log");
+        }
+        self.reported.insert(key.clone());
+        if self.settings.output.quiet == 0 {
+            for change in plan::changes(target, log, &health(log, lock.as_ref(), configured), &after) {
+                self.warn(&format!("{}: {change}", ticked(key.as_str())));
+            }
         }
     }
-    Ok((!is_retired).then(|| "it has just run again, or this user cannot write its log".into()))
-}
 
-/// The jobs that are failing or overdue.
-fn troubled(health: &Health<'_>) -> Vec<JobSchedule> {
-    let separate = health.problems().into_iter().filter(|problem| !health.is_implied(problem));
-    let job = |problem| match problem {
-        Problem::Failing(failure) => Some(failure.line.clone()),
-        Problem::Overdue(deadline) => Some(deadline.job()),
-        _ => None,
-    };
-    let mut jobs: Vec<_> = separate.filter_map(job).collect();
-    jobs.dedup();
-    jobs
-}
-
-/// Returns the message for a key without runs.
-fn unknown(key: &str) -> String {
-    if glob::has_wildcard(key) {
-        format!("`retire` takes keys, not patterns (for the keys, see: {})", suggestion::command("status", &[key]))
-    } else {
-        "no run is on record; give a key as `rlock status` shows it".into()
+    /// Reports an `error` that may concern only `key`. Passes on any other, since each further key would get it too.
+    fn fail(&mut self, key: &Key, error: anyhow::Error) -> anyhow::Result<()> {
+        let code = ExitKind::of(&error);
+        if code != ExitKind::Refused && why_damaged(&error).is_none() {
+            return Err(error);
+        }
+        self.refuse(key, code, &format!("{error:#}"));
+        Ok(())
     }
-}
 
-/// Returns the message for a `--job` or `--host` that matches nothing, with the valid values.
-fn not_found(health: &Health<'_>, target: &RetireTarget) -> String {
-    let of_job = health.ends(&RetireTarget { host: None, dismiss: false, ..target.clone() });
-    let (what, option, values) = if target.job.is_some() && of_job.is_empty() {
-        ("job", "--job", health.labels())
-    } else if target.dismiss {
-        return "it is neither failing nor overdue".into();
-    } else {
-        let mut failures = Vec::from_iter(health.failures());
-        failures.retain(|it| target.job.is_none() || it.run.id.is_some_and(|id| of_job.failures.contains(&id)));
-        ("failure", "--host", failures.iter().filter_map(|it| host_of(&it.run)).collect::<BTreeSet<_>>())
-    };
-    if values.is_empty() {
-        return format!("there is no {what} to end; see `rlock status`");
+    fn refuse(&mut self, key: &Key, code: ExitKind, why: &str) {
+        self.warn(&format!("{} is not {}: {why}", ticked(key.as_str()), self.verb()));
+        self.reported.insert(key.clone());
+        self.raise(code);
     }
-    let values: Vec<_> = values.iter().map(|value| quoted(value)).collect();
-    format!("it has no such {what}; {option} can be {}", values.join(" or "))
+
+    fn refuse_glob(&mut self, pattern: &str) {
+        let (verb, needed) = (self.verb(), plan::needed(self.target));
+        let see = suggestion::command("status", &[pattern]);
+        let (pattern, store) = (ticked(pattern), self.client.store.name());
+        self.warn(&format!("nothing was {verb} for {pattern}: no matching key {needed} in {store} (see: {see})"));
+        self.raise(ExitKind::No);
+    }
+
+    /// Names the keys whose entries cannot be read back, because the store has failed.
+    fn name_unconfirmed(&self) {
+        for SentEntry { key, .. } in &self.unconfirmed {
+            self.warn(&format!("{} is probably {}, but rlock could not check that", ticked(key.as_str()), self.verb()));
+        }
+    }
+
+    fn verb(&self) -> &'static str {
+        if self.target.dismiss || self.target.host.is_some() { "dismissed" } else { "retired" }
+    }
+
+    fn raise(&mut self, code: ExitKind) {
+        self.worst = cmp::max_by_key(self.worst, code, |code| code.number());
+    }
+
+    fn warn(&self, text: &str) {
+        self.client.logger.log(&Notice::Warning(text));
+    }
 }

@@ -23,7 +23,7 @@ const SUBCOMMANDS: &[(&str, &str, &str)] = &[
     ("stats", "json quiet", "0 64 69 70 71 77 78"),
     ("check k", "json quiet log_entries log_max_age", "0 1 64 69 70 71 77 78"),
     ("metrics", "quiet", "0 64 69 70 71 73 77 78"),
-    ("retire k", "log_entries log_max_age", "0 1 64 69 70 71 77 78"),
+    ("retire k", "quiet log_entries log_max_age", "0 1 64 69 70 71 77 78"),
     ("fence --state s --token 1 true", "quiet", "64 70 71 75 76 78 79 126 127"),
     ("doctor", "json recovery_grace", "0 1 64 69 70 71 77 78"),
     ("init", "quiet", "0 64 69 70 71 77 78"),

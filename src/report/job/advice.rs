@@ -282,7 +282,11 @@ impl Adviser<'_> {
         words.extend(target.dismiss.then(|| "--dismiss".into()));
         words.extend(target.job.iter().map(|job| format!("--job={}", quoted(job))));
         words.extend(target.host.iter().map(|host| format!("--host={}", quoted(host))));
-        self.command(&words.join(" "), &keys.all(self.key).unwrap_or(vec![self.key]))
+        // An operand could be taken for a pattern, but the value of `--key` cannot.
+        let keys = keys.all(self.key).unwrap_or(vec![self.key]);
+        let (plain, others): (Vec<_>, Vec<_>) = keys.into_iter().partition(|key| crate::store::glob::is_plain(key));
+        words.extend(others.iter().map(|key| format!("--key={}", quoted(key))));
+        self.command(&words.join(" "), &plain)
     }
 
     fn command(&self, subcommand: &str, operands: &[&str]) -> String {

@@ -43,8 +43,8 @@ const NEEDS: &Rights = &[
     ("ttl", &[INSPECT]),
     ("list", &[INSPECT, "scan"]),
     ("status", &[INSPECT, HISTORY, "scan"]),
-    ("retire", &[EVAL, SCRIPT, HISTORY]),
-    ("history", &[HISTORY]),
+    ("retire", &[EVAL, SCRIPT, INSPECT, HISTORY, "scan"]),
+    ("history", &[HISTORY, "scan"]),
     ("stats", &[HISTORY, "scan"]),
     ("check", &[INSPECT, HISTORY]),
     ("metrics", &[INSPECT, HISTORY, "scan"]),
@@ -69,7 +69,7 @@ const PROTECTIONS: &Rights = &[
     ("status", &[INFO, "eval"]),
     ("check", &[INFO, "eval"]),
     ("metrics", &[INFO, "eval"]),
-    ("retire", &[INFO, SWEEP]),
+    ("retire", &[INFO]),
     ("import", &[INFO]),
 ];
 

@@ -10,6 +10,7 @@ use crate::key::Key;
 use crate::settings::{Patterns, Selection};
 use crate::subcommand::client::RetryingClient;
 use crate::subcommand::damage::{Damage, why_damaged};
+use crate::subcommand::operands::NamesAndGlobs;
 use crate::subcommand::read_ahead::{ReadAhead, logs_at_once};
 use crate::subcommand::search::{KeySearch, search};
 
@@ -20,8 +21,8 @@ const DATING_ENTRIES: usize = 8;
 pub(super) struct SelectedLogs {
     /// Sorted by key. With `--lines`, a log is left out if it is too old to have any of the lines.
     pub(super) selected: Vec<SelectedLog>,
-    /// The number of logs, with those that were left out.
-    pub(super) count: usize,
+    /// The keys whose logs a search has found, with those that were left out.
+    pub(super) found: BTreeSet<Key>,
     pub(super) damage: Damage,
 }
 
@@ -65,47 +66,62 @@ impl SelectedLog {
     }
 }
 
-/// Reads the logs of `keys`, or of all keys if there are none.
+/// Reads the logs that are `wanted`, or all logs if nothing is.
 pub(super) fn read(
     client: &mut RetryingClient<'_>,
-    keys: &[Key],
+    wanted: &NamesAndGlobs,
     name: Option<&str>,
     selection: Selection,
     is_folded: bool,
 ) -> anyhow::Result<SelectedLogs> {
     let select = |key: &Key, log: History| SelectedLog::new(key, &log, name, selection);
-    if !keys.is_empty() {
-        let keys = BTreeSet::from_iter(keys);
-        let mut logs = ReadAhead::new(keys.iter().copied());
-        let read = |key| Ok(select(key, logs.history(client, key, MOST_ENTRIES)?));
-        let (selected, damage) = Damage::read_each(keys, why_damaged, read)?;
-        return Ok(SelectedLogs { count: selected.len(), selected, damage });
+    let names = &wanted.names;
+    let mut selected = Vec::new();
+    let mut found = BTreeSet::new();
+    let mut damage = Damage::default();
+
+    let everything = names.is_empty().then(Patterns::default);
+    if let Some(globs) = wanted.globs.as_ref().or(everything.as_ref()) {
+        let mut is_wanted = |key: &Key| {
+            found.insert(key.clone());
+            !names.contains_key(key)
+        };
+        (selected, damage) = search(client, globs, |search| {
+            if let Some(lines) = selection.lines {
+                return read_latest(search, lines, is_folded, &mut is_wanted, select);
+            }
+            let mut all = Vec::new();
+            search.logs(MOST_ENTRIES, |key, log| all.extend(is_wanted(key).then(|| select(key, log))))?;
+            Ok(all)
+        })?;
     }
 
-    let ((selected, count), damage) = search(client, &Patterns::default(), |search| {
-        if let Some(lines) = selection.lines {
-            return read_latest(search, lines, is_folded, select);
+    let mut logs = ReadAhead::new(names.values());
+    for key in names.values() {
+        match logs.history(client, key, MOST_ENTRIES) {
+            Ok(log) => selected.push(select(key, log)),
+            Err(error) => damage.add(key, why_damaged(&error).ok_or(error)?),
         }
-        let mut all = Vec::new();
-        search.logs(MOST_ENTRIES, |key, log| all.push(select(key, log)))?;
-        let count = all.len();
-        Ok((all, count))
-    })?;
-    Ok(SelectedLogs { selected, count, damage })
+    }
+    selected.sort_by_cached_key(|log| log.key.clone());
+    Ok(SelectedLogs { selected, found, damage })
 }
 
-/// Reads whole logs, the most recent first, until the others are too old to have any of the last `lines`. Also returns
-/// the number of all logs.
+/// Reads the whole logs that are wanted, the most recent first, until the others are too old to have any of the last
+/// `lines`. `is_wanted` sees every key that has a log.
 fn read_latest(
     search: &mut KeySearch<'_, '_>,
     lines: usize,
     is_folded: bool,
+    is_wanted: &mut dyn FnMut(&Key) -> bool,
     select: impl Fn(&Key, History) -> SelectedLog,
-) -> anyhow::Result<(Vec<SelectedLog>, usize)> {
+) -> anyhow::Result<Vec<SelectedLog>> {
     let mut dated = Vec::new();
     search.logs(DATING_ENTRIES, |key, log| {
-        let latest_ms = log.span(0).entries.iter().map(|entry| entry.at_ms).max();
-        dated.push(Reverse((latest_ms.max(log.totals.last_run_ms), key.clone())));
+        if is_wanted(key) {
+            let latest_ms = log.span(0).entries.iter().map(|entry| entry.at_ms).max();
+            dated.push(Reverse((latest_ms.max(log.totals.last_run_ms), key.clone())));
+        }
     })?;
     dated.sort();
 
@@ -125,8 +141,7 @@ fn read_latest(
         last.sort();
         last.truncate(lines);
     }
-    all.sort_by_cached_key(|log| log.key.clone());
-    Ok((all, dated.len()))
+    Ok(all)
 }
 
 /// Keeps the entries of the job `name`, and those of `retire` that concern it.

@@ -43,7 +43,7 @@ pub(super) fn each_rule_suffices(url: &str, servers: &[Server]) {
     }
     works("run -k job:a --once v1 true");
     assert!(limited("inspect job:a").done().code(1).stdout.contains("  done    v1"));
-    for line in ["history --json job:a", "stats", "check job:a --max-age 1h", "metrics"] {
+    for line in ["history --json job:a", "history *", "stats", "check job:a --max-age 1h", "metrics"] {
         assert!(works(line).contains("job:a"), "{line}");
     }
     limited("run -k other true").done().assert_message(77, &["ACL SETUSER app '~other' "]);
@@ -51,6 +51,7 @@ pub(super) fn each_rule_suffices(url: &str, servers: &[Server]) {
     until("the key is held", || at(url, "ttl job:a").done().status.success());
     works("force-release --yes job:a");
     holder.done().code(79);
+    works("retire *");
 
     let rule = doctor(&app, "--acl job:*").code(0).stdout;
     for server in servers {
@@ -78,6 +79,19 @@ fn another_programs_lock_can_be_awaited_and_removed() {
     paste(&server, &doctor(&app, "--acl job --for force-release").stdout);
     at(&app, "force-release --yes --now job").done().code(0);
     at(&app, "run -k job -n true").done().is(0, "");
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn retire_reports_a_key_that_it_may_only_read_and_retires_the_others() {
+    let server = Server::with(&["user app on >pw %R~job:* ~job:a* ~job:c* +@all"]);
+    for key in ["job:a", "job:b", "job:c"] {
+        at(&server.url(), &format!("run -k {key} false")).done().code(1);
+    }
+    let stderr = at(&as_app(&server.url()), "retire job:*").done().code(77).stderr;
+    for part in ["`job:a`: retired", "`job:b` is not retired", "`job:c`: retired"] {
+        assert!(stderr.contains(part), "{stderr}");
+    }
 }
 
 #[test]

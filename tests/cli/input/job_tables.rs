@@ -143,7 +143,7 @@ fn a_job_can_opt_out_of_its_glob() {
         }
         let jobs = rlock(&fixture, "status --json").code(0).json();
         assert_eq!(jobs.iter().map(|job| job["expect_ms"].is_null()).collect::<Vec<_>>(), [true, false]);
-        rlock(&fixture, "retire job").is(0, "");
+        rlock(&fixture, "retire -q job").is(0, "");
         fixture.write("config", format!("[keys.job]\n{name} = 'never'"));
         rlock(&fixture, "run -k job true").assert_only_message(78, &format!("write {name} = false"));
     }

@@ -20,6 +20,7 @@ mod jenkins;
 mod killed_steps;
 mod lost_steps;
 mod monitoring;
+mod patterns;
 mod retire;
 mod rows;
 mod status;

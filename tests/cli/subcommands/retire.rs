@@ -78,7 +78,7 @@ fn a_retired_job_returns_with_a_run_but_not_with_a_skip() {
     let fixture = Fixture::new();
     let run = |id| rlock(&fixture, &format!("run -k job --name a --expect 1d --once {id} true")).code(0);
     run(1);
-    rlock(&fixture, "retire --job a job").is(0, "");
+    rlock(&fixture, "retire -q --job a job").is(0, "");
     run(1);
     assert_eq!(job(&fixture), Value::Null);
     run(2);
@@ -117,7 +117,7 @@ fn a_loss_that_no_run_has_logged_can_be_ended() {
         rlock(&fixture, "acquire -k job --ttl 6s").code(0);
         until("the loss", || job(&fixture)["state"] == "failing");
         if is_whole_key {
-            rlock(&fixture, "retire job").is(0, "");
+            rlock(&fixture, "retire -q job").is(0, "");
         } else {
             follow_advice(&fixture);
         }

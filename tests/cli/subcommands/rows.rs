@@ -95,7 +95,7 @@ fn each_named_job_has_a_row_and_the_json_a_line_for_the_key() {
     assert!(apart.is_zero() || fixture.quorum_size() > 0 && apart.as_secs() < 5, "{job}");
     assert!(other["jobs"][0]["name"].is_null() && other["jobs"][0]["state"] == "ok", "{other}");
 
-    rlock(&fixture, "retire --job dump job").is(0, "");
+    rlock(&fixture, "retire -q --job dump job").is(0, "");
     assert_eq!(states(&fixture), json!([["migrate", "ok"]]));
 }
 

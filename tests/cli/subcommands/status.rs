@@ -104,13 +104,13 @@ fn a_retired_job_keeps_its_lock_and_its_ids_and_returns_with_a_run() {
     let fixture = Fixture::new();
     rlock(&fixture, "run -k job --once v1 --expect 1h true").is(0, "");
     fail(&fixture, "job");
-    rlock(&fixture, "retire unknown job").assert_only_message(1, "`unknown` is not retired");
+    rlock(&fixture, "retire -q unknown job").assert_only_message(1, "`unknown` is not retired");
     assert_eq!(states(&fixture), "");
     assert!(!rlock(&fixture, "metrics").stdout.contains("\nrlock_due"));
     assert!(rlock(&fixture, "history job").stdout.contains(" retired "));
     let holder = fixture.holder_until_go(&[]);
     let token = fixture.held("job").token;
-    rlock(&fixture, "retire job").is(0, "");
+    rlock(&fixture, "retire -q job").is(0, "");
     assert_eq!(fixture.held("job").token, token);
     fixture.go();
     holder.done().is(0, "");
@@ -124,7 +124,7 @@ fn a_skip_does_not_bring_a_retired_job_back() {
     let fixture = Fixture::new();
     let tick = || rlock(&fixture, "run -k job --skip --once v1 --expect 1s true").is(0, "");
     tick();
-    rlock(&fixture, "retire job").is(0, "");
+    rlock(&fixture, "retire -q job").is(0, "");
     tick();
     assert_eq!(states(&fixture), "");
 }
@@ -249,7 +249,7 @@ fn random_runs_and_retirements_leave_the_state_that_a_model_predicts() {
         ]);
         let is_second_line = schedule.is_some_and(|it| schedules.contains(&it) && schedules.last() != Some(&it));
         if is_second_line || random.one_in(8) {
-            for line in (name != "-q").then_some("retire --job=a job").into_iter().chain(["retire job"]) {
+            for line in (name != "-q").then_some("retire -q --job=a job").into_iter().chain(["retire -q job"]) {
                 rlock(&fixture, line).is(0, "");
                 assert_eq!(job(&fixture, "job"), Value::Null, "turn {turn}");
             }
@@ -276,7 +276,7 @@ fn random_runs_and_retirements_leave_the_state_that_a_model_predicts() {
         assert_eq!((job["state"].as_str(), job["expect_ms"].as_u64()), (Some(state), expect_ms), "turn {turn}");
         rlock(&fixture, "check job").code((state == "failing").into());
         if state == "failing" && random.one_in(3) {
-            rlock(&fixture, &format!("retire --host={} job", job["host"].as_str().unwrap())).is(0, "");
+            rlock(&fixture, &format!("retire -q --host={} job", job["host"].as_str().unwrap())).is(0, "");
             assert_eq!(rlock(&fixture, "status --json job").code(0).json()[0]["expect_ms"], job["expect_ms"]);
         }
     }

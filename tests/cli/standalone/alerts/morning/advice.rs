@@ -176,7 +176,7 @@ fn the_old_name_of_a_job_is_offered_no_retry_of_work_that_is_done() {
 fn a_slip_in_a_command_gets_its_own_cause() {
     let site = Site::new(None);
     site.at("03-03 02:30").fail("");
-    site.enter("rlock retire --host web2 'jo*'").assert_message(1, &["takes keys, not patterns"]);
+    site.enter("rlock retire --host web2 'jo*'").assert_message(1, &["no matching key has a failure on `web2`"]);
     site.enter("rlock status jo").assert_message(1, &["must match the whole key"]);
     site.enter("rlock run job:x echo hi").assert_message(64, &["as in `rlock run -k KEY -- COMMAND`"]);
 }

@@ -1,0 +1,87 @@
+//! Decides which arguments of `retire` and `history` name a key, and which are globs.
+//!
+//! A key may have wildcards in its name. An argument that is the exact name of a key on record means only that key, so
+//! that `retire 'job[1]'` does not silence the alarms of `job1`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::client::RetryingClient;
+use super::damage::why_damaged;
+use super::search::search;
+use crate::exit::ExitKind;
+use crate::key::Key;
+use crate::report::ticked;
+use crate::settings::{Operands, Patterns};
+use crate::store::{Scope, glob};
+use crate::text::shown;
+
+pub(super) struct NamesAndGlobs {
+    /// The named keys as they were typed, by the store's spelling. They need no search.
+    pub(super) names: BTreeMap<Key, Key>,
+    /// `None` if every argument names a key.
+    pub(super) globs: Option<Patterns>,
+    scope: Scope,
+}
+
+impl NamesAndGlobs {
+    /// Sorts the `operands`. The keys in `scope` count as on record.
+    pub(super) fn of(client: &mut RetryingClient<'_>, operands: &Operands, scope: Scope) -> anyhow::Result<Self> {
+        let mut names = operands.keys.clone();
+        let mut globs = Vec::new();
+        for pattern in &operands.patterns {
+            match named_by(client, pattern, scope)? {
+                Some(key) => names.push(key),
+                None => globs.push(pattern.clone()),
+            }
+        }
+        let spelled = |key: Key| (client.settings.url.canonical(&key).unwrap_or_else(|| key.clone()), key);
+        let names = names.into_iter().map(spelled).collect();
+        Ok(Self { names, globs: (!globs.is_empty()).then(|| globs.into_iter().collect()), scope })
+    }
+
+    /// The globs that match none of `keys`.
+    pub(super) fn unmatched(&self, client: &mut RetryingClient<'_>, keys: &BTreeSet<Key>) -> anyhow::Result<Vec<&str>> {
+        let mut unmatched = Vec::new();
+        for pattern in self.globs.iter().flat_map(|globs| globs.unmatched(keys.iter().map(Key::as_str))) {
+            // Ask the store, which may spell its keys otherwise.
+            if keys.is_empty() || self.matches(client, pattern)?.is_disjoint(keys) {
+                unmatched.push(pattern);
+            }
+        }
+        Ok(unmatched)
+    }
+
+    fn matches(&self, client: &mut RetryingClient<'_>, pattern: &str) -> anyhow::Result<BTreeSet<Key>> {
+        let (found, _) = search(client, &Some(pattern).into(), |search| search.jobs(self.scope, []))?;
+        Ok(found.into_keys().collect())
+    }
+}
+
+/// The only key that `pattern` stands for; `None` if it is a glob.
+fn named_by(client: &mut RetryingClient<'_>, pattern: &str, scope: Scope) -> anyhow::Result<Option<Key>> {
+    if let Ok(key) = Key::parse(pattern)
+        && is_on_record(client, &key, scope)?
+    {
+        if let Some(start) = pattern.strip_suffix('*') {
+            let (key, glob) = (ticked(pattern), ticked(&format!("{start}**")));
+            client.log_if_terminal(&format!("{key} is the name of a key; for all keys that match it, write {glob}"));
+        }
+        return Ok(Some(key));
+    }
+    // Without a record too, `App\Job` must not stand for `AppJob`.
+    let Some(name) = glob::literal(&glob::with_plain_backslashes(pattern)) else { return Ok(None) };
+    let key =
+        Key::parse(&name).map_err(|why| ExitKind::Usage.error(format!("the key `{}` {why}", shown(&name, 40))))?;
+    Ok(Some(key))
+}
+
+fn is_on_record(client: &mut RetryingClient<'_>, key: &Key, scope: Scope) -> anyhow::Result<bool> {
+    match client.history(key, 1) {
+        Ok(log) if log.exists() => Ok(true),
+        Ok(_) => Ok(scope.has_keys_in_use() && client.inspect(key).is_ok_and(|status| !status.holders.is_empty())),
+        Err(error) if why_damaged(&error).is_some() => Ok(true),
+        // A login for `job:*` may not read the key `*`.
+        Err(error) if ExitKind::of(&error) == ExitKind::Refused => Ok(false),
+        Err(error) => Err(error),
+    }
+}
