@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use self::plan::Plan;
 use super::client::RetryingClient;
-use super::damage::why_damaged;
+use super::damage::{Damage, why_damaged};
 use super::jobs;
 use super::operands::NamesAndGlobs;
 use super::read_ahead::ReadAhead;
@@ -30,9 +30,9 @@ pub(crate) fn retire(settings: &Settings, operands: &Operands, target: &RetireTa
     let mut client = RetryingClient::open(settings)?;
     jobs::require_log(&client)?;
     let selected = NamesAndGlobs::of(&mut client, operands, Scope::Jobs)?;
-    let mut locks = match &selected.globs {
+    let (mut locks, damage) = match &selected.globs {
         Some(globs) => find(&mut client, globs, settings)?,
-        None => BTreeMap::new(),
+        None => Default::default(),
     };
     let keys: Vec<_> = BTreeSet::from_iter(locks.keys().chain(selected.names.keys())).into_iter().cloned().collect();
 
@@ -46,6 +46,9 @@ pub(crate) fn retire(settings: &Settings, operands: &Operands, target: &RetireTa
         reported: BTreeSet::new(),
         worst: ExitKind::Ok,
     };
+    for (key, why) in damage.keys().filter(|(key, _)| !selected.names.contains_key(key)) {
+        retirement.refuse(key, ExitKind::Config, why);
+    }
     for batch in keys.chunks(MOST_KEYS) {
         retirement.end_all(batch, &mut locks).inspect_err(|_| retirement.name_unconfirmed())?;
         // Let stderr catch up, since the logger drops lines once too many wait.
@@ -57,17 +60,17 @@ pub(crate) fn retire(settings: &Settings, operands: &Operands, target: &RetireTa
     Ok(retirement.worst.exit())
 }
 
-/// Returns the keys that `status` reads for `globs`, each with its lock if the search has read that.
+/// Returns the keys that `status` reads for `globs`, each with its lock if it has one, and apart from them the
+/// damaged keys.
 fn find(
     client: &mut RetryingClient<'_>,
     globs: &Patterns,
     settings: &Settings,
-) -> anyhow::Result<BTreeMap<Key, Option<KeyStatus>>> {
+) -> anyhow::Result<(BTreeMap<Key, Option<KeyStatus>>, Damage)> {
     let expected = settings.expected.keys().filter(|key| globs.selects(key.as_str()));
     let (mut found, damage) = search(client, globs, |search| search.jobs(Scope::Jobs, expected))?;
-    // A key whose lock is damaged can still be retired.
-    found.extend(damage.keys().map(|(key, _)| (key.clone(), None)));
-    Ok(found)
+    found.retain(|key, _| !damage.has(key));
+    Ok((found, damage))
 }
 
 /// A key whose entry is sent, and what was known of the key before.

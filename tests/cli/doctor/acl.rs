@@ -51,7 +51,8 @@ pub(super) fn each_rule_suffices(url: &str, servers: &[Server]) {
     until("the key is held", || at(url, "ttl job:a").done().status.success());
     works("force-release --yes job:a");
     holder.done().code(79);
-    works("retire *");
+    works("retire job:[ab]");
+    assert!(limited("retire *").done().code(77).stderr.contains("`job:c`: retired"));
 
     let rule = doctor(&app, "--acl job:*").code(0).stdout;
     for server in servers {

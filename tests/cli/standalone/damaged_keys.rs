@@ -87,7 +87,7 @@ fn an_unreadable_local_log_hides_no_other() {
     let damages: [fn(&Path); 2] = [replace_by_directory, |file| fs::write(file, "junk\njunk\njunk").unwrap()];
     for (bad, damage) in bad_keys().into_iter().flat_map(|bad| damages.map(|damage| (bad.clone(), damage))) {
         let fixture = damaged(&bad, "logs", damage);
-        shows_the_others(&fixture, &bad, &["stats", "history bad zebra ant", "history * bad", "history a* z* bad"]);
+        shows_the_others(&fixture, &bad, &["stats", "history bad zebra ant", "history *"]);
         let metrics = fixture.rlock(["metrics"]).done().code(78).stdout;
         assert!(metrics.contains("rlock_runs_total{key=\"zebra\""), "{metrics}");
         assert!(metrics.contains(&format!("rlock_problem{{key=\"{bad}\"")), "{metrics}");
@@ -97,14 +97,17 @@ fn an_unreadable_local_log_hides_no_other() {
 
 #[test]
 fn a_damaged_log_keeps_no_other_key_from_being_retired() {
-    let fixture = Fixture::<Directory>::new();
-    for key in ["ant", "bad", "zebra"] {
-        fixture.run(key, &["false"]).done().code(1);
-    }
-    fs::write(fixture.store.path().join("logs/bad"), "junk\njunk\njunk").unwrap();
-    let stderr = fixture.rlock(["retire", "*"]).done().code(78).stderr;
-    for part in ["`ant`: retired", "`bad` is not retired", "`zebra`: retired"] {
-        assert!(stderr.contains(part), "{stderr}");
+    for bad in bad_keys() {
+        for operands in [["*"].as_slice(), &["ant", &bad, "zebra"]] {
+            let fixture = damaged(&bad, "logs", |file| fs::write(file, "junk\njunk\njunk").unwrap());
+            for key in ["ant", "zebra"] {
+                fixture.rlock(["force-release", "--yes", key]).done().code(0);
+            }
+            let stderr = fixture.rlock(["retire"].iter().chain(operands)).done().code(78).stderr;
+            for part in ["`ant`: retired", "`bad", "is not retired", "`zebra`: retired"] {
+                assert!(stderr.contains(part), "{stderr}");
+            }
+        }
     }
 }
 

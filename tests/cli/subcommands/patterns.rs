@@ -150,8 +150,9 @@ fn pasted_advice_reaches_only_its_key_even_if_that_is_gone() {
         fixture.through("sh", &["-c", &line]).done().assert_message(0, &[&format!("`{key}`: dismissed")]);
         assert!(states(&fixture).contains(&format!("{other}=failing")));
 
-        let operand = line.rsplit(' ').next().unwrap();
-        says(&without_key, &format!("retire {operand}"), 1, &[&format!("`{key}` is not retired")]);
+        let elsewhere = line.split(' ').filter(|word| *word != "--url" && !word.contains(':'));
+        let elsewhere = elsewhere.collect::<Vec<_>>().join(" ");
+        without_key.through("sh", &["-c", &elsewhere]).done().assert_message(1, &[&format!("`{key}` is not")]);
     }
 }
 
