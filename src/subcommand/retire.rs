@@ -34,7 +34,8 @@ pub(crate) fn retire(settings: &Settings, operands: &Operands, target: &RetireTa
         Some(globs) => find(&mut client, globs, settings)?,
         None => Default::default(),
     };
-    let keys: Vec<_> = BTreeSet::from_iter(locks.keys().chain(selected.names.keys())).into_iter().cloned().collect();
+    let keys: BTreeSet<_> = locks.keys().chain(selected.names.keys()).cloned().collect();
+    let keys = Vec::from_iter(keys);
 
     let mut retirement = Retirement {
         client,
