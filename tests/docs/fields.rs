@@ -6,6 +6,7 @@ use crate::docs::{files_in, read};
 pub(crate) type Type = (&'static str, &'static str);
 
 pub(crate) const REPORT: Type = ("report", "struct Report");
+pub(crate) const DRY_RUN: Type = ("report", "struct DryRunView");
 pub(crate) const KEY: Type = ("report", "struct KeyView");
 pub(crate) const ACQUIRED: Type = ("run", "struct AcquiredView");
 pub(crate) const HOLDER: Type = ("report", "struct HolderView");

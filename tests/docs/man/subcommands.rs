@@ -182,17 +182,13 @@ fn with_full_text(arg: clap::Arg) -> clap::Arg {
 
 /// Documents the fields and outcomes of a subcommand's JSON output.
 fn json(page: &mut String, name: &str) {
-    let mut part = |heading: &str, of: fields::Type| {
-        let _ = writeln!(page, ".PP\n{}", roff(heading));
-        for (name, text) in fields::documented(of) {
-            let _ = writeln!(page, ".TP\n.B {}\n{}", roff(&name), roff(&text));
-        }
-    };
+    let mut part = |heading: &str, of: fields::Type| list_fields(page, heading, of);
     let heading = if name == "run" { "REPORT" } else { "JSON" };
     match name {
         "run" => {
             part(&format!("{JSON} --report appends one at the end of the run, whatever the outcome."), fields::REPORT);
             outcomes(page);
+            list_fields(page, "--dry-run writes no report. With --json, it prints this object:", fields::DRY_RUN);
         }
         "inspect" | "list" => {
             part(&format!("{JSON} With --json there is one object per key."), fields::KEY);
@@ -230,6 +226,13 @@ fn json(page: &mut String, name: &str) {
     }
     let at = page.rfind(&format!(".PP\n{}", roff(JSON))).unwrap();
     page.replace_range(at..at + ".PP\n".len(), &format!(".SH \"{heading}\"\n"));
+}
+
+fn list_fields(page: &mut String, heading: &str, of: fields::Type) {
+    let _ = writeln!(page, ".PP\n{}", roff(heading));
+    for (name, text) in fields::documented(of) {
+        let _ = writeln!(page, ".TP\n.B {}\n{}", roff(&name), roff(&text));
+    }
 }
 
 /// The outcomes of a run. Several codes may share one.
