@@ -4,6 +4,7 @@ mod acquire_release;
 mod common_codes;
 mod dashes;
 mod doctor;
+mod empty_command;
 mod fence;
 mod force_release;
 mod freeze;
@@ -110,13 +111,14 @@ impl Global {
     }
 }
 
-/// Returns the long option name for the clap ID `id`, or `None` for an argument group and for `-c`.
+/// Returns the long option name for the clap ID `id`, or `None` for an argument group.
 fn long_name(id: &str) -> Option<String> {
     match id {
+        "shell" => Some("command".into()),
         "shell_path" => Some("shell".into()),
         "once_name" => Some("name".into()),
         "give_up_with_parent" => Some("die-with-parent".into()),
-        _ => (id != "shell" && !id.starts_with(char::is_uppercase)).then(|| id.replace('_', "-")),
+        _ => (!id.starts_with(char::is_uppercase)).then(|| id.replace('_', "-")),
     }
 }
 
@@ -140,6 +142,7 @@ pub fn parse(args: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli,
         return Err(ParseExit::Usage(abridged(&line, LONGEST_ERROR)));
     }
     if let Some(cli) = parse_run(&args) {
+        empty_command::refuse(&args, &cli.task)?;
         return Ok(cli);
     }
 
@@ -178,6 +181,7 @@ pub fn parse(args: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli,
     join_lists(&mut cli.task, own);
     cli.global.note_source(own)?;
     cli.global.add_before(&args)?;
+    empty_command::refuse(&args, &cli.task)?;
     Ok(cli)
 }
 
@@ -463,7 +467,8 @@ mod tests {
         for (typed, begin, sub) in [
             ("frobnicate", "unrecognized subcommand 'frobnicate'", ""),
             ("run -- x", "the following required arguments were not provided: --key <KEY>", "run "),
-            ("run -k k", "the following required arguments were not provided", "run "),
+            ("run -k k --", "no command follows --", "run "),
+            ("run -k k --command=", "the line of -c is empty", "run "),
             ("run -k -- x", "a value is required for '--key <KEY>'", "run "),
             ("run -k", "a value is required for '--key <KEY>'", "run "),
             ("run -w -1 --bogus x", "unexpected argument '--bogus'", "run "),

@@ -4,6 +4,7 @@
 
 mod audit;
 mod claims;
+mod command;
 mod default_store;
 mod duration;
 mod expected;
@@ -39,7 +40,6 @@ mod warnings;
 mod zone;
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -52,6 +52,7 @@ use crate::net::cancel::Cancel;
 use crate::registry::Url;
 use crate::store::{Backend, Options};
 pub(crate) use audit::Audit;
+pub use command::Command;
 pub use file::DEFAULT_PATH;
 use file::File;
 pub use freeze::FreezeSettings;
@@ -146,17 +147,6 @@ pub enum ReportTarget {
     File(PathBuf),
     /// Written to this open descriptor: stdout, or 3 and higher.
     Fd(i32),
-}
-
-/// The command to run.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Command {
-    /// A line for the shell.
-    Shell(OsString),
-    /// A program and its arguments, at least one.
-    Argv(Vec<OsString>),
-    /// For `hold`: the processes that have this descriptor.
-    Descriptor(i32),
 }
 
 impl Settings {

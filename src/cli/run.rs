@@ -11,7 +11,7 @@ use super::lock::LockArgs;
 
 /// The arguments of `run`.
 #[derive(Debug, Args)]
-#[command(after_long_help = AFTER_RUN, override_usage = "rlock run [OPTIONS] -k <KEY> [--] <COMMAND>...\n       rlock run [OPTIONS] -k <KEY> -c <STRING>")]
+#[command(after_long_help = AFTER_RUN, override_usage = "rlock run [OPTIONS] -k <KEY> [[--] <COMMAND>...]\n       rlock run [OPTIONS] -k <KEY> -c <STRING>")]
 pub struct RunArgs {
     /// Which lock to take.
     #[command(flatten)]
@@ -194,8 +194,11 @@ pub struct RunArgs {
     /// --shell bash -c 'set -o pipefail; ./dump.sh | gzip > dump.gz'
     #[arg(short = 'c', visible_alias = "command", value_name = "STRING", conflicts_with = "command", value_hint = ValueHint::CommandString)]
     pub shell: Option<OsString>,
-    /// The command and its arguments, passed verbatim
-    #[arg(value_name = "COMMAND", trailing_var_arg = true, required_unless_present = "shell", value_hint = ValueHint::CommandWithArguments)]
+    /// The command and its arguments, passed verbatim [default: from the config file]
+    ///
+    /// Without a command, -c and --, rlock runs the `command` that the config file has for the key. See "A job's
+    /// command" in rlock-configuration(7).
+    #[arg(value_name = "COMMAND", trailing_var_arg = true, value_hint = ValueHint::CommandWithArguments)]
     pub command: Vec<OsString>,
 }
 
@@ -274,4 +277,5 @@ Examples:
   rlock run -k job:deploy -w 10m -- ./deploy.sh
   rlock run -k job:log --shell bash -c 'set -o pipefail; report | gzip > r.gz'
   rlock run -k job:report --skip --once-per day -- report
-  rlock run -k job:build --permits 4 --max-runtime 1h -- make";
+  rlock run -k job:build --permits 4 --max-runtime 1h -- make
+  rlock run -k job:prune    # with `command` in the config file";

@@ -1,6 +1,7 @@
 //! The config file: TOML keyed by long option names. An error is stored with its table, so it affects only that table's
 //! jobs. An error at the top level, or one whose table is unknown, affects all jobs.
 
+mod command;
 mod reader;
 mod section;
 mod syntax;
@@ -117,7 +118,7 @@ impl File {
 
     /// Renames each table to the store's canonical spelling of its key.
     pub(super) fn respelled(self, canonical: impl Fn(&Key) -> Option<Key>) -> Self {
-        Self { tables: self.tables.respelled(canonical), ..self }
+        Self { tables: self.tables.respelled(canonical).with_one_command_each(&self.path), ..self }
     }
 
     pub(super) fn sections(&self) -> impl Iterator<Item = &Section> {
@@ -279,6 +280,17 @@ mod tests {
         }
         let examples: Vec<_> = file_keys().map(|(name, example)| format!("{name} = {example}")).collect();
         assert_eq!(parse(&examples.join("\n")).unwrap().len(), examples.len());
+    }
+
+    #[test]
+    fn two_spellings_of_a_key_may_not_have_two_commands() {
+        for (other, is_refused) in [("'a 1'", false), ("'a 2'", true)] {
+            let text = format!("[keys.'a/b']\ncommand = 'a 1'\n[keys.'/a/b']\ncommand = {other}");
+            let file = File::parse(Path::new("f"), &text).unwrap().respelled(|_| Key::parse("a/b").ok());
+            let found = file.sections().flat_map(Section::mistakes).map(|it| it.error().to_string()).next();
+            let expected = "f:4: line 2 has a `command` for another spelling of this key; keep one";
+            assert_eq!(found.as_deref(), is_refused.then_some(expected));
+        }
     }
 
     #[test]

@@ -6,8 +6,8 @@ use super::file::{File, Section, SectionLevel, Value, Values};
 use super::given::Given;
 use super::sources::Sources;
 use super::table::{
-    self, EXPECT, NAME, NONBLOCK, ONCE_PER, OVERDUE_AFTER, PERMITS, SKIP, SettingScope, SettingSpec, SubcommandGroup,
-    WAIT, WAITING,
+    self, COMMAND, EXPECT, NAME, NONBLOCK, ONCE_PER, OVERDUE_AFTER, PERMITS, SKIP, SettingScope, SettingSpec,
+    SubcommandGroup, WAIT, WAITING,
 };
 use crate::cli::{Cli, TaskArgs};
 use crate::exit::{Error, ExitKind};
@@ -23,7 +23,18 @@ const OVERRIDES: [(&[&str], &[&SettingSpec]); 5] = [
     (&["exclusive", "once", "once-per"], &[PERMITS.spec()]),
     (&["permits"], &[ONCE_PER.spec()]),
     // A shared run is a different job from the one that the key's table describes.
-    (&["shared"], &[PERMITS.spec(), NAME.spec(), ONCE_PER.spec(), EXPECT.spec(), OVERDUE_AFTER.spec(), SKIP.spec()]),
+    (
+        &["shared"],
+        &[
+            COMMAND.spec(),
+            PERMITS.spec(),
+            NAME.spec(),
+            ONCE_PER.spec(),
+            EXPECT.spec(),
+            OVERDUE_AFTER.spec(),
+            SKIP.spec(),
+        ],
+    ),
 ];
 
 /// Returns the top-level config values that the subcommand uses.
@@ -136,7 +147,7 @@ fn check_agreement(file: &File, chosen: &[(&Key, Value)]) -> Result<(), Error> {
         let name = value.setting().name();
         for subject in [if is_way_to_wait(value) { WAIT.name() } else { name }, name] {
             let (other, earlier) = *setters.entry(subject).or_insert((key, value));
-            if other != key && (earlier.setting().name(), earlier.text()) != (name, value.text()) {
+            if other != key && !earlier.agrees_with(value) {
                 return Err(ExitKind::Config.error(format!(
                     "{}: `{other}` has {} (line {}), but `{key}` has {} (line {}); make them agree, or decide on the \
                      command line",

@@ -2,7 +2,8 @@
 
 use super::given::Given;
 use super::slip::Slip;
-use super::{Command, RunSettings};
+use super::sources::Sources;
+use super::{Command, RunSettings, table};
 use crate::child::{pipes, shell_syntax};
 use crate::exit::{Error, ExitKind};
 use crate::job::Cause;
@@ -14,20 +15,20 @@ use crate::text::quoted;
 pub(crate) struct Refusal {
     pub(crate) cause: Cause,
     pub(crate) error: Error,
-    /// What only stderr gets after the error, since it has the command's arguments.
+    /// What only stderr gets after the error, since it has the command's arguments or is about this host's file.
     private_end: String,
 }
 
 impl Refusal {
     /// Finds a mistake in `run` or in the store's `url`. Fails instead if there is no store to log it in.
-    pub(super) fn of(run: &RunSettings, url: Option<&Given<'_>>) -> Result<Option<Self>, Error> {
+    pub(super) fn of(run: &RunSettings, url: Option<&Given<'_>>, sources: &Sources) -> Result<Option<Self>, Error> {
         let path = url.and_then(|url| registry::local_path(url.text.to_str()?));
         if let Some((path, slip)) = path.and_then(|path| Some((path, Slip::refused("store's path", path)?))) {
             let refusal = Self::new(Cause::UnusableName, slip.error());
             return if std::path::Path::new(path).exists() { Ok(Some(refusal)) } else { Err(refusal.error) };
         }
         let slip = Slip::in_run(run).find(Slip::is_refused);
-        Ok(slip.map(|slip| Self::new(Cause::UnusableName, slip.error())).or_else(|| Self::of_line(run)))
+        Ok(slip.map(|slip| Self::new(Cause::UnusableName, slip.error())).or_else(|| Self::of_line(run, sources)))
     }
 
     /// The error for stderr.
@@ -39,25 +40,37 @@ impl Refusal {
         Self { cause, error, private_end: String::new() }
     }
 
-    fn of_line(run: &RunSettings) -> Option<Self> {
+    /// Finds a mistake in the shell line of `run`.
+    pub(super) fn of_line(run: &RunSettings, sources: &Sources) -> Option<Self> {
         let (Some(Command::Shell(line)), None) = (&run.command, &run.shell) else { return None };
+        let place = sources.command().and(sources.place(table::COMMAND));
         if let Err(error) = shell_syntax::check(line) {
-            return Some(Self::new(Cause::BashSyntax, error));
+            let in_table = place.map(|place| format!("; for the `command` at {place}, write shell = \"bash\""));
+            return Some(Self { cause: Cause::BashSyntax, error, private_end: in_table.unwrap_or_default() });
         }
         let line = line.to_string_lossy();
-        // An enclosing run may store stderr. These characters may mark a password, and a crontab needs `\%`.
-        let is_private = !ClaimList::inherited().0.is_empty() || line.contains(['=', '@', '%']);
         (run.once.is_some() && pipes::has_unchecked_pipe(&line)).then(|| Self {
             cause: Cause::UncheckedPipe,
             error: ExitKind::Usage.error(
                 "the line has a pipe, so a failure before its last command would mark the ID as done; not run; if \
                  that is meant, pass --shell sh, and otherwise set pipefail",
             ),
-            private_end: format!(
-                ": {}-c {}",
-                if shell_syntax::has_pipefail() { "" } else { "--shell bash " },
-                quoted(&format!("set -o pipefail; {}", if is_private { "YOUR LINE" } else { line.trim_end() }))
-            ),
+            private_end: place.map_or_else(|| with_pipefail(&line), |place| with_pipefail_in_table(&place)),
         })
     }
+}
+
+/// The options that run `line` with pipefail, as the end of a message.
+fn with_pipefail(line: &str) -> String {
+    // An enclosing run may store stderr. These characters may mark a password, and a crontab needs `\%`.
+    let is_private = !ClaimList::inherited().0.is_empty() || line.contains(['=', '@', '%']);
+    let shell = if shell_syntax::has_pipefail() { "" } else { "--shell bash " };
+    let line = if is_private { "YOUR LINE" } else { line.trim_end() };
+    format!(": {shell}-c {}", quoted(&format!("set -o pipefail; {line}")))
+}
+
+/// The same for the `command` at this `place` in the config file, which no message quotes.
+fn with_pipefail_in_table(place: &str) -> String {
+    let shell = if shell_syntax::has_pipefail() { "" } else { ", and add shell = \"bash\"" };
+    format!(": begin the `command` at {place} with `set -o pipefail;`{shell}")
 }

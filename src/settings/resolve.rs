@@ -13,7 +13,7 @@ use super::refusal::Refusal;
 use super::sources::Sources;
 use super::values::{key, keys};
 use super::{
-    DoctorSettings, DoctorTask, FreezeSettings, ListTask, Output, Patterns, Settings, Task, claims, duration,
+    DoctorSettings, DoctorTask, FreezeSettings, ListTask, Output, Patterns, Settings, Task, claims, command, duration,
     follow_job, foreign_name, hold, jobs, monitoring, run, store, table, trace, warnings,
 };
 use crate::cli::{Cli, DoctorArgs, TaskArgs, TransferArgs};
@@ -65,7 +65,10 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
         run.keys.sort();
         run.keys.dedup();
         store.grace_with_past = store.grace_with_past.map(|_| timing::grace_with_past(run.ttl));
-        run.refusal = Refusal::of(run, store::given_url(&cli.global, sources).as_ref())?;
+        run.refusal = Refusal::of(run, store::given_url(&cli.global, sources).as_ref(), sources)?;
+    }
+    if let (TaskArgs::Run(args), Task::Run(run)) = (&cli.task, &task) {
+        command::require(args, run, &file)?;
     }
 
     input_warnings.extend(warnings::about(cli, sources, &task));

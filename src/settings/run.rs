@@ -10,7 +10,7 @@ use super::leftovers::{self, Leftovers};
 use super::once::OnceSettings;
 use super::refusal::Refusal;
 use super::sources::Sources;
-use super::{Command, ReportTarget, Task, once, order, period, table, timetable, values};
+use super::{Command, ReportTarget, Task, command, once, order, period, table, timetable, values};
 use crate::ci::{GitHubJob, JobProcesses};
 use crate::claim::{ClaimOptions, EarlierBuilds, Limit};
 use crate::cli::{AcquireArgs, Format, LockArgs, OnLostArg, RunArgs};
@@ -279,6 +279,7 @@ pub(super) fn run(
     let ttl = ttl(args.ttl.as_ref(), sources)?;
     let lock = lock(&args.lock, ttl, args.skip || sources.is_on(table::SKIP), sources)?;
     let hold_at_least = sources.value(table::HOLD_AT_LEAST, args.hold_at_least.as_ref())?;
+    let command = command::resolve(args, sources);
     let mut run = RunSettings {
         has_own_ttl: args.ttl.is_some() || args.lock.unset.iter().any(|name| name == table::TTL.name()),
         resets_build: args.again && lock.supersede,
@@ -300,11 +301,11 @@ pub(super) fn run(
         max_queue: sources.value(table::MAX_QUEUE, args.max_queue.as_ref())?,
         once_name: sources.value(table::NAME, args.once_name.as_ref())?,
         forward: !(args.no_forward || sources.is_on(table::NO_FORWARD)),
-        shell: match cli_shell(args.shell_path.as_ref(), args.shell.is_some())? {
+        shell: match cli_shell(args.shell_path.as_ref(), matches!(command, Command::Shell(_)))? {
             None => sources.value_in_file(table::SHELL)?,
             chosen => chosen,
         },
-        command: Some(args.shell.clone().map_or_else(|| Command::Argv(args.command.clone()), Command::Shell)),
+        command: Some(command),
         ..lock
     };
 

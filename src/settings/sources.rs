@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 
+use super::Command;
 use super::file::{Section, SectionLevel, Value, Values};
 use super::given::Given;
 use super::table::{self, SETTINGS, Setting, SettingScope, SettingSpec, SubcommandGroup};
@@ -64,6 +65,11 @@ impl Sources {
         value.given().map(|given| setting.read(&given).map_err(|error| value.explained(error))).transpose()
     }
 
+    /// The command in the tables.
+    pub(super) fn command(&self) -> Option<&Command> {
+        self.values.get(table::COMMAND.name())?.command()
+    }
+
     /// Whether the file turns a switch on.
     pub(super) fn is_on(&self, switch: &Setting<()>) -> bool {
         self.switch(switch) == Some(true)
@@ -98,7 +104,8 @@ impl Sources {
         values.filter(|it| it.is_on() && it.setting().scope() != SettingScope::Top).map(|it| (it.setting().name(), it))
     }
 
-    /// Returns the name, value and `FILE:LINE` of each per-job setting that applies. These settings hold no secrets.
+    /// Returns the name, value and `FILE:LINE` of each per-job setting that applies. A command has no arguments here,
+    /// and the other settings hold no secrets.
     pub(super) fn of_job(&self) -> impl Iterator<Item = [String; 3]> {
         let values = self.values.values().filter(|value| value.setting().scope() != SettingScope::Top);
         values.map(|value| [value.spelling().into(), value.text().into(), value.place()])

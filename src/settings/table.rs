@@ -43,10 +43,11 @@ macro_rules! settings {
 }
 
 // Columns: constant and type, name, TOML kind, example, scope, subcommands, parser. A row of type `()` is a switch, or
-// is validated when the store's settings are resolved.
+// is validated elsewhere: the command as the file is read, and the others when the store's settings are resolved.
 settings! {
     ACCEPT: Vec<String> = "accept", List, r#"["persistence"]"#, Top, &[Doctor], values::checks;
     ATTEMPTS: u32 = "attempts", Number, "3", Table, RUN, values::attempts;
+    COMMAND: () = "command", Command, r#"["backup", "--full"]"#, Table, RUN, |_| Ok(());
     // Only for `run`: a code of 0, meant for cron, would let the caller of `hold` or `acquire` continue unlocked.
     CONFLICT_EXIT_CODE: u8 = "conflict-exit-code", Number, "75", Either, RUN, values::exit_code;
     DIE_WITH_PARENT: () = "die-with-parent", Switch, "true", Either, RUN, |_| Ok(());
@@ -132,6 +133,8 @@ pub(super) enum Kind {
     Url,
     /// A comma-separated string, or an array of strings.
     List,
+    /// A line for the shell, or an array of a program and its arguments.
+    Command,
 }
 
 /// Where in the config file a setting is allowed.

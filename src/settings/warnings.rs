@@ -67,7 +67,9 @@ fn about_unused(cli: &Cli, sources: &Sources) -> Option<String> {
     // `expect` and `overdue-after` in the key's own table are not unused: `status` applies them to a `hold`.
     let is_monitored =
         |name| subcommand == "hold" && [table::EXPECT.name(), table::OVERDUE_AFTER.name()].contains(&name);
-    let unused = sources.unused(&unusable).filter(|(_, value)| is_named(value.level()));
+    // Nobody expects these subcommands to start the job's command.
+    let unused = sources.unused(&unusable).filter(|(name, _)| *name != table::COMMAND.name());
+    let unused = unused.filter(|(_, value)| is_named(value.level()));
     let unused = unused.filter(|(name, value)| value.level() != SectionLevel::Key || !is_monitored(*name));
     let (names, places): (Vec<_>, Vec<_>) =
         unused.map(|(name, value)| (name, format!("`{name}` ({})", value.place()))).unzip();
@@ -84,8 +86,9 @@ fn about_variables(given: &[String], takes_lock: bool) -> Vec<String> {
         let is_ignored = takes_lock || setting.scope() == SettingScope::Top;
         let is_read =
             [table::URL.name(), table::RECOVERY_GRACE.name(), table::FOLLOW_JOB.name()].contains(&option.as_str());
-        // Never warn of RLOCK_NAME: scripts may keep their key in it, and a new warning would cause cron mail.
-        let is_callers = option == table::NAME.name() || given.iter().any(|name| name == setting.name());
+        // Never warn of RLOCK_NAME or RLOCK_COMMAND: scripts may have their own, and a new warning would cause cron mail.
+        let is_callers = [table::NAME.name(), table::COMMAND.name()].contains(&option.as_str())
+            || given.iter().any(|name| name == setting.name());
         (is_ignored && !is_read && !is_callers)
             .then(|| format!("{variable} is ignored; give --{option}, or set `{option}` in the config file"))
     };

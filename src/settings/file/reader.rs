@@ -6,6 +6,7 @@ use std::sync::Arc;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use super::command;
 use super::section::{IntendedSetting, Mistake, Section, SectionLevel, Value};
 use super::syntax::{self, BadLines};
 use crate::exit::Error;
@@ -21,6 +22,8 @@ const MISNAMED: &str = "a table is named by a key or a glob in quotes, as in [ke
 type Sections = (Section, Vec<(Key, Section)>);
 
 pub(super) fn read(path: &Path, text: &str) -> Result<Sections, Error> {
+    // The parser would keep a carriage return in a string of several lines, where a shell takes it for part of a word.
+    let text = &text.replace("\r\n", "\n");
     if let Ok(table) = DeTable::parse(text) {
         return Ok(ConfigReader::new(path, text, BadLines::new()).file(table.into_inner()));
     }
@@ -56,7 +59,7 @@ impl ConfigReader {
 
     fn file(&mut self, mut table: DeTable<'_>) -> Sections {
         let tables = table.remove("keys").map(|keys| self.tables(&keys)).unwrap_or_default();
-        let mut top = self.section(&table, SectionLevel::Top);
+        let mut top = self.section(&table, None);
         top.add_mistakes_of(std::mem::take(&mut self.general));
         (top, tables)
     }
@@ -80,8 +83,7 @@ impl ConfigReader {
         let bad_line = self.bad_lines.remove(&line);
         // Reject nested tables, which come from an unquoted dot in the key.
         let table = table.as_table().filter(|table| !table.values().any(|value| value.get_ref().is_table()));
-        let level = if glob::has_wildcard(name) { SectionLevel::Glob } else { SectionLevel::Key };
-        let mut section = table.map(|table| self.section(table, level)).unwrap_or_default();
+        let mut section = table.map(|table| self.section(table, Some(name))).unwrap_or_default();
         let name = match &bad_line {
             Some(bad_line) => bad_line.repeated_name().and_then(|name| key(&name).ok()).ok_or(None),
             None if table.is_none() => Err(Some(MISNAMED.into())),
@@ -105,7 +107,13 @@ impl ConfigReader {
         None
     }
 
-    fn section(&mut self, table: &DeTable<'_>, level: SectionLevel) -> Section {
+    /// Reads the table with this `heading`, or the top level.
+    fn section(&mut self, table: &DeTable<'_>, heading: Option<&str>) -> Section {
+        let level = match heading {
+            None => SectionLevel::Top,
+            Some(name) if glob::has_wildcard(name) => SectionLevel::Glob,
+            Some(_) => SectionLevel::Key,
+        };
         let mut section = Section::default();
         for (name, value) in table {
             let line = self.line_of(name);
@@ -117,13 +125,20 @@ impl ConfigReader {
                 owner.add(Mistake::new(&self.path, line, intent, bad_line.why()));
                 continue;
             }
-            let setting = table::named(name).ok_or_else(|| unknown(name, level));
-            match setting.and_then(|setting| Ok((setting, text_at(level, setting, value.get_ref())?))) {
-                Ok((setting, _)) if section.values().contains_key(setting.name()) => {
-                    let why = format!("this table has `{}` in two spellings; keep one", setting.name());
-                    section.add(Mistake::new(&self.path, line, IntendedSetting::Setting(setting), &why));
+            let read = |setting: &'static SettingSpec| {
+                let text = text_at(level, setting, value.get_ref())?;
+                let read = Value::new(setting, name, text, level, self.path.clone(), line);
+                if setting.kind() != Kind::Command || !read.is_on() {
+                    return Ok(read);
                 }
-                Ok((setting, text)) => section.set(Value::new(setting, name, text, level, self.path.clone(), line)),
+                Ok(read.with_command(command::read(heading.unwrap_or_default(), value.get_ref())?))
+            };
+            match table::named(name).ok_or_else(|| unknown(name, level)).and_then(read) {
+                Ok(value) if section.values().contains_key(value.setting().name()) => {
+                    let why = format!("this table has `{}` in two spellings; keep one", value.setting().name());
+                    section.add(Mistake::new(&self.path, line, IntendedSetting::Setting(value.setting()), &why));
+                }
+                Ok(value) => section.set(value),
                 Err(why) => {
                     section.add(Mistake::new(&self.path, line, guess_intent(name, value.get_ref(), level), &why));
                 }
@@ -205,6 +220,8 @@ fn text_at(level: SectionLevel, setting: &SettingSpec, value: &DeValue<'_>) -> R
 /// Converts a TOML value to text. If its type is wrong, the error describes the expected type.
 fn text_of(kind: Kind, value: &DeValue<'_>) -> Result<String, &'static str> {
     match (kind, value) {
+        // The arguments must not become text, which messages quote.
+        (Kind::Command, _) => Ok(String::new()),
         (_, DeValue::String(text)) if kind != Kind::Switch => Ok(text.to_string()),
         (Kind::Duration | Kind::Number | Kind::Numbers, DeValue::Integer(number)) if number.radix() == 10 => {
             Ok(number.as_str().into())

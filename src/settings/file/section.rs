@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::exit::{Error, ExitKind};
+use crate::settings::Command;
 use crate::settings::given::Given;
 use crate::settings::table::{SettingSpec, URL};
 
@@ -24,8 +25,10 @@ pub(in crate::settings) struct Value {
     setting: &'static SettingSpec,
     /// The setting's name as the file has it.
     spelling: String,
-    /// The value as text, or `None` for `false`, which turns the setting off.
+    /// The value as text, or `None` for `false`, which turns the setting off. That of `command` lacks the arguments.
     text: Option<String>,
+    /// The whole value of `command`.
+    command: Option<Command>,
     level: SectionLevel,
     path: Arc<Path>,
     line: usize,
@@ -40,7 +43,20 @@ impl Value {
         path: Arc<Path>,
         line: usize,
     ) -> Self {
-        Self { setting, spelling: spelling.into(), text, level, path, line }
+        Self { setting, spelling: spelling.into(), text, command: None, level, path, line }
+    }
+
+    pub(super) fn with_command(self, command: Command) -> Self {
+        Self { text: Some(command.without_arguments()), command: Some(command), ..self }
+    }
+
+    pub(in crate::settings) fn command(&self) -> Option<&Command> {
+        self.command.as_ref()
+    }
+
+    /// Whether `other` gives the same setting the same value.
+    pub(in crate::settings) fn agrees_with(&self, other: &Self) -> bool {
+        self.setting.name() == other.setting.name() && self.text() == other.text() && self.command == other.command
     }
 
     pub(in crate::settings) fn setting(&self) -> &'static SettingSpec {

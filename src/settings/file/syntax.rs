@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use toml::de::DeTable;
 
-use crate::settings::table::{self, SettingSpec, URL};
+use super::command;
+use crate::settings::table::{self, COMMAND, SettingSpec, URL};
 use crate::text::{abridged, lookalike};
 
 /// The maximum number of invalid lines to replace. Each costs another parse, and a file with more is probably not a
@@ -17,12 +18,14 @@ pub(super) type BadLines = BTreeMap<usize, BadLine>;
 pub(super) struct BadLine {
     text: String,
     why: String,
+    /// The setting that the line begins with, or whose value it continues.
+    subject: Option<&'static SettingSpec>,
 }
 
 impl BadLine {
-    fn new(text: &str, error: &toml::de::Error) -> Self {
+    fn new(text: &str, subject: Option<&'static SettingSpec>, error: &toml::de::Error) -> Self {
         let why = error.message().split_whitespace().collect::<Vec<_>>().join(" ");
-        Self { text: text.into(), why: abridged(&why, 200) + &remedy(text, &why) }
+        Self { text: text.into(), why: abridged(&why, 200) + &remedy(text, subject, &why), subject }
     }
 
     pub(super) fn why(&self) -> &str {
@@ -32,10 +35,12 @@ impl BadLine {
     /// Returns the setting that this line was probably meant to set. Returns `None` if the line may also contain the
     /// store's URL or a table header, as when a line break is missing.
     pub(super) fn setting(&self) -> Option<&'static SettingSpec> {
-        let has_more = |setting: &&SettingSpec| {
-            self.text.contains("[keys") || setting.name() != URL.name() && self.text.to_lowercase().contains(URL.name())
-        };
-        setting_in(&self.text).filter(|setting| !has_more(setting))
+        let setting = self.subject.filter(|_| !self.text.contains("[keys"))?;
+        let text = self.text.to_lowercase();
+        let mut after_url = text.split(URL.name()).skip(1);
+        // A command may well have these letters, as in `curl`.
+        let has_url = after_url.any(|rest| setting.name() != COMMAND.name() || rest.starts_with(" ="));
+        (setting.name() == URL.name() || !has_url).then_some(setting)
     }
 
     pub(super) fn begins_job(&self) -> bool {
@@ -51,7 +56,7 @@ impl BadLine {
 
     /// Returns a valid TOML placeholder for this line. Parsing it shows which table the line belongs to.
     fn replacement(&self, line: usize) -> String {
-        if self.text.trim_start().starts_with('[') {
+        if self.subject.is_none() && self.text.trim_start().starts_with('[') {
             format!("[keys.'bad line {line}']")
         } else {
             format!("'bad line {line}' = 0")
@@ -72,7 +77,13 @@ pub(super) fn replace_bad_lines(text: &str) -> (String, BadLines) {
         if bad_lines.contains_key(&line) || bad_lines.len() == MOST_BAD_LINES {
             return (repaired, bad_lines);
         }
-        let bad_line = BadLine::new(lines[line - 1].trim_end_matches('\r'), &error);
+        let text = lines[line - 1].trim_end_matches('\r');
+        let of_command = command::lines_around(&lines, line - 1);
+        let bad_line = BadLine::new(text, of_command.as_ref().map(|_| COMMAND.spec()).or(setting_in(text)), &error);
+        // Drop all lines of a command. On their own, the others would be mistakes that concern every job.
+        for index in of_command.into_iter().flatten() {
+            lines[index].clear();
+        }
         lines[line - 1] = bad_line.replacement(line);
         bad_lines.insert(line, bad_line);
     }
@@ -88,9 +99,9 @@ fn setting_in(line: &str) -> Option<&'static SettingSpec> {
 }
 
 /// Suggests a replacement for a line that is not valid TOML.
-fn remedy(line: &str, why: &str) -> String {
+fn remedy(line: &str, subject: Option<&SettingSpec>, why: &str) -> String {
     let once = if why.contains("duplicate") { " it once" } else { "" };
-    let example = match setting_in(line) {
+    let example = match subject {
         Some(setting) => format!("at `{}`: write{once}, for example: {}", setting.name(), setting.example()),
         None if line.trim_start().starts_with("[keys") => {
             "give each table once, with its key in quotes: [keys.\"job:backup\"]".into()

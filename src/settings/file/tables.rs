@@ -1,9 +1,11 @@
 //! The `[keys."NAME"]` tables, indexed so that looking up a key does not scan them all.
 
 use std::collections::HashMap;
+use std::path::Path;
 
-use super::section::Section;
+use super::section::{IntendedSetting, Mistake, Section};
 use crate::key::Key;
+use crate::settings::table::COMMAND;
 use crate::store::glob::{self, GlobSet};
 
 #[derive(Default)]
@@ -37,6 +39,18 @@ impl Tables {
 
     pub(super) fn respelled(self, canonical: impl Fn(&Key) -> Option<Key>) -> Self {
         Self::indexed(self.sorted.into_iter().map(|(name, table)| (canonical(&name).unwrap_or(name), table)).collect())
+    }
+
+    /// Adds a mistake to each table that has another command than an earlier table of the same key.
+    pub(super) fn with_one_command_each(mut self, path: &Path) -> Self {
+        for pair in self.by_name.values().filter(|tables| tables.len() > 1).flat_map(|tables| tables.windows(2)) {
+            let [one, other] = [pair[0], pair[1]].map(|at| self.sorted[at].1.values().get(COMMAND.name()));
+            let Some((one, other)) = one.zip(other).filter(|(one, other)| !one.agrees_with(other)) else { continue };
+            let why = format!("line {} has a `command` for another spelling of this key; keep one", one.line());
+            let mistake = Mistake::new(path, other.line(), IntendedSetting::Job, &why);
+            self.sorted[pair[1]].1.add(mistake);
+        }
+        self
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = (&Key, &Section)> {

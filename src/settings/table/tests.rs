@@ -56,12 +56,17 @@ fn the_settings_are_the_long_options_that_can_have_a_default() {
     };
     let mut wanted = options_of("run");
     wanted.retain(|name| !PER_RUN.contains(name) && !["config", "key", "trace", "unset"].contains(name));
-    wanted.push("accept");
+    wanted.extend(["accept", "command"]);
     wanted.sort_unstable();
     assert_eq!(SETTINGS.iter().map(|setting| setting.name).collect::<Vec<_>>(), wanted);
     for setting in SETTINGS.iter().filter(|setting| setting.scope != SettingScope::Top && setting.is_used_by(Hold)) {
         assert!(options_of("hold").contains(&setting.name) || ["hold-tree", "skip"].contains(&setting.name));
     }
+}
+
+/// The settings that are defaults for options. `tests/cli/input/declared_commands.rs` has the rules for `command`.
+fn options() -> impl Iterator<Item = &'static SettingSpec> {
+    SETTINGS.iter().copied().filter(|setting| setting.name != COMMAND.name)
 }
 
 /// A command line for each subcommand that reads the config file.
@@ -127,9 +132,7 @@ fn every_setting_in_every_place_takes_effect_or_something_says_that_it_does_not(
         for line in command_lines() {
             let cli = parsed(&line);
             let verbose = parsed(&format!("{line} -v"));
-            for (setting, place) in
-                SETTINGS.iter().flat_map(|it| [None, Some("j*"), Some("job")].map(|place| (it, place)))
-            {
+            for (setting, place) in options().flat_map(|it| [None, Some("j*"), Some("job")].map(|place| (it, place))) {
                 check(&cli, &verbose, setting, place);
                 count += 1;
             }
@@ -181,7 +184,7 @@ fn mistakes(text: &str) -> String {
 fn a_table_can_turn_every_setting_of_a_job_off() {
     kit::in_isolation(|| {
         let run = parsed("rlock run -k job -c true");
-        for setting in SETTINGS.iter().filter(|setting| setting.scope != SettingScope::Top) {
+        for setting in options().filter(|setting| setting.scope != SettingScope::Top) {
             let (line, beside) = sample(setting);
             let text = file_with(&line, Some("j*"), beside) + &format!("[keys.job]\n{} = false", setting.name);
             // This switch is partly on by default.

@@ -168,7 +168,7 @@ fn a_misspelt_name_gets_a_suggestion() {
         ("[keys.job]\nOnce_Per = 'day'", "write `once-per`"),
         (
             "[keys.job]\nevery = '1h'",
-            "a table takes these long options: attempts, conflict-exit-code, die-with-parent, expect,",
+            "a table takes these long options: attempts, command, conflict-exit-code, die-with-parent, expect,",
         ),
     ] {
         rlock(&configured(text), "run -k job true").assert_only_message(78, part);

@@ -3,6 +3,7 @@
 mod command_line;
 mod config_mistakes;
 mod crontab_lines;
+mod declared_commands;
 mod env_files;
 mod files;
 mod job_tables;
