@@ -35,7 +35,7 @@ pub(crate) use self::metadata::{counts_at_grant, with_slot, without_supersede};
 pub use self::{
     memory::{Applied, Detail, Displaced, HighestBuild, Memory},
     options::{ClaimOptions, EarlierBuilds},
-    owner::Owner,
+    owner::{Declaration, Owner},
 };
 
 const HEARTBEAT_MS: u64 = timing::HEARTBEAT.as_secs() * 1000;

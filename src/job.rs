@@ -29,6 +29,7 @@
 //! | step | A run under the claim of an `acquire`. |
 //! | monitored | A job is monitored until it is retired. |
 
+mod declared;
 mod failures;
 mod health;
 mod identity;
@@ -40,6 +41,7 @@ pub(crate) mod schedule;
 mod stored;
 mod totals;
 
+pub(crate) use self::declared::{DeclaredRun, SCHEDULING_OPTIONS, UNFIT_FOR_RETRY};
 pub(crate) use self::failures::{OUTLASTS_MS, ResolutionTimes};
 pub use self::health::RetireTarget;
 pub(crate) use self::health::{

@@ -53,7 +53,7 @@ use ending::Ending;
 use event_loop::EventLoop;
 use kept_stderr::KeptStderr;
 use reporter::Reporter;
-pub(crate) use setup::new_claim_id;
+pub(crate) use setup::{find_program, new_claim_id};
 
 /// Runs the command under the lock. An error means that rlock could not request the lock or supervise the command.
 pub fn run(settings: &Settings, run: &RunSettings) -> anyhow::Result<Exit> {

@@ -5,6 +5,7 @@
 mod audit;
 mod claims;
 mod command;
+mod declaration;
 mod default_store;
 mod duration;
 mod expected;

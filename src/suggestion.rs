@@ -16,7 +16,7 @@ const ONLY_READING: [&str; 6] = ["doctor", "history", "inspect", "list", "stats"
 static STORE: RwLock<StoreChoice> = RwLock::new(StoreChoice::NONE);
 
 /// What another rlock needs to use the same store.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct StoreChoice {
     /// The store's URL, without a secret.
     pub(crate) url: Option<String>,
@@ -63,6 +63,21 @@ pub(crate) fn command_with_config(subcommand: &str, operands: &[&str]) -> String
     let store = STORE.read().unwrap_or_else(PoisonError::into_inner);
     let config = store.config_for_jobs.as_ref().map(|file| format!(" --config {}", quoted(file)));
     store.command(&format!("{subcommand}{}", config.unwrap_or_default()), operands)
+}
+
+/// Like [`command`], for a job whose host has this config `file`. It takes the place of this process's file.
+pub(crate) fn command_with_file(subcommand: &str, file: &str) -> String {
+    let mut store = STORE.read().unwrap_or_else(PoisonError::into_inner).clone();
+    store.options.retain(|(name, _)| *name != "config");
+    store.options.insert(0, ("config", file.into()));
+    store.command(subcommand, &[])
+}
+
+/// Builds a command for a job that takes its store from this config `file`. This process may have another address or
+/// login for that store, or files that the job's host lacks.
+pub(crate) fn command_on_store_of(subcommand: &str, file: &str) -> String {
+    let store = StoreChoice { options: vec![("config", file.into())], ..StoreChoice::NONE };
+    format!("env -u RLOCK_URL {}", store.command(subcommand, &[]))
 }
 
 /// Like [`command`], for this user's local store.

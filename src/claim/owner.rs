@@ -2,10 +2,12 @@
 //!
 //! `Serialize` writes the form that `--json` and `--report` show. `owner/stored.rs` has the form in a claim's metadata.
 
+mod declaration;
 mod stored;
 
 use serde::Serialize;
 
+pub use self::declaration::Declaration;
 use super::entry::Entry;
 use super::metadata::HOLD;
 
@@ -104,6 +106,9 @@ pub struct Owner {
     /// With `--once-per`: the time zone as a POSIX rule, a space, and the period.
     #[serde(skip)]
     pub once_per: Option<String>,
+    /// Where the command came from, if that was the config file.
+    #[serde(skip)]
+    pub declared: Option<Declaration>,
 }
 
 impl Owner {

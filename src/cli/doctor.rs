@@ -23,6 +23,9 @@ use clap::{Args, ValueHint};
 #[command(after_long_help = AFTER_DOCTOR)]
 pub struct DoctorArgs {
     /// Check the permissions for this key, even while it is held
+    ///
+    /// If the key's table has a `command`, doctor also checks that this user can start it (the finding `program`), and
+    /// that only the owner of the config file can change that file (`config_writers`).
     #[arg(short, long, value_name = "KEY", value_hint = ValueHint::Other)]
     pub key: Option<OsString>,
     /// Check for this lease, and print its timeline

@@ -154,6 +154,9 @@ impl<'a> Success<'a> {
         if own.owner.cmd == failed.cmd {
             return true;
         }
+        if has_same_table(&own.owner, &failed) {
+            return true;
+        }
         // `rlock run -k db -- true` says that somebody has seen to it.
         if own.owner.cmd.as_deref() == Some(MARK) {
             return true;
@@ -171,6 +174,9 @@ impl<'a> Success<'a> {
 
         // The very same line has succeeded, or `true` says that somebody has seen to it.
         if own.args == failed.args || own.cmd.as_deref() == Some(MARK) {
+            return true;
+        }
+        if has_same_table(&own, &failed) {
             return true;
         }
         // `--once-per day -- backup` has failed, and `--once 2027-03-01 -- repair` makes up its period.
@@ -197,6 +203,12 @@ impl<'a> Success<'a> {
         let has_same_id = own.once_name == refused.once_name && (own.once == refused.once || has_same_periods);
         own.cmd.as_deref() == Some(MARK) && has_same_id
     }
+}
+
+/// Whether both runs are of one job, and have taken its command from one table. That may have been corrected meanwhile.
+fn has_same_table(one: &Owner, other: &Owner) -> bool {
+    let has_same_file = one.declared.as_ref().zip(other.declared.as_ref()).is_some_and(|(a, b)| a.config == b.config);
+    has_same_file && one.set == other.set && one.once_name == other.once_name
 }
 
 /// The owner of `failure`, if that was refused because another command without a name has its ID.

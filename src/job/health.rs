@@ -4,6 +4,7 @@
 mod by_hand;
 mod configured;
 mod deadlines;
+mod declared;
 mod dismissal;
 mod failures;
 mod freezes;

@@ -236,6 +236,14 @@ mod tests {
     }
 
     #[test]
+    fn a_declared_run_counts_only_until_0_8_stores_another_command() {
+        for (args, counts) in [(1, true), (2, false)] {
+            let stored = format!(r#"{{"args":{args},"declared":{{"declaration":{{"config":"/c"}},"args":1}}}}"#);
+            assert_eq!(serde_json::from_str::<Job>(&stored).unwrap().declared().is_some(), counts);
+        }
+    }
+
+    #[test]
     fn an_edit_that_0_4_has_only_logged_stays_an_edit() {
         for (period_ms, lines) in [(9, &["@2"][..]), (99, &["@1", "@2"])] {
             let mut jobs = Jobs::default();

@@ -4,6 +4,7 @@ mod advice;
 mod detail;
 pub(crate) mod effects;
 pub(crate) mod hints;
+mod rerun;
 pub(crate) mod rows;
 mod texts;
 
@@ -12,7 +13,8 @@ use jiff::{Timestamp, ZonedDateTime};
 use serde::Serialize;
 
 use self::advice::{Advice, Adviser};
-pub(super) use self::advice::{USUAL_OPTIONS, key_options, options_of};
+pub(super) use self::advice::{key_options, options_of};
+pub(super) use self::rerun::Rerun;
 use self::rows::RowView;
 use self::texts::Texts;
 use super::failure::{MOST_SHOWN, host};
@@ -21,7 +23,6 @@ use super::{HolderView, KeyView, and_more};
 use crate::claim::Limit;
 use crate::exit::Error;
 use crate::job::once::OnceRecord;
-use crate::job::once::job::StoredId;
 use crate::job::{
     Configured, Deadline, Failure, Health, History, JobState, LogEntry, LogEvent, OnceId, Problem, RECENT_RUNS,
     RunResult, RunVerdict,
@@ -74,7 +75,7 @@ pub(crate) struct JobView {
     pub(crate) last_hold_age_ms: Option<u64>,
     /// What to do, best first for each problem. Each item has its `problem` and `text` as messages, its `action`
     /// (retry, `mark_done`, dismiss, retire, stop or inspect), and a `command` for a shell or null. In a command, the
-    /// last word COMMAND stands for the job's own command.
+    /// last word COMMAND stands for the job's own command. A retry has no such word if that is in the config file.
     advice: Vec<Advice>,
     /// The key's jobs, worst first: an object for each name, and one for all runs without a name.
     pub(crate) jobs: Vec<RowView>,
@@ -223,9 +224,9 @@ pub(crate) fn owed(key: &str, log: &History, configured: &Configured) -> Vec<Str
 }
 
 /// Returns the command that retries the ID of `record`, unless only `status` can say what to do.
-pub(crate) fn retry(key: &str, log: &History, configured: &Configured, record: &OnceRecord) -> Option<String> {
+pub(super) fn retry(key: &str, log: &History, configured: &Configured, record: &OnceRecord) -> Option<Rerun> {
     let adviser = Adviser { key, log, health: &health(log, None, configured), configured };
-    adviser.plain_retry(StoredId::parse(&record.id), record.job.as_ref().is_none_or(|job| job.key_count <= 1))
+    adviser.plain_retry(record)
 }
 
 /// Formats a time to the minute in this host's zone, as in `2027-03-01 02:30 UTC+01:00`.

@@ -61,6 +61,7 @@ impl Owner {
             overdue_ms: run.timetable.as_ref().and_then(|timetable| timetable.first_limit_ms(run.launched_ms)),
             warn_held_ms: run.warn_held.map(crate::clock::ms),
             may_hold_ms: run.is_meant_to_end().then(|| run.max_runtime.map_or(0, crate::clock::ms)),
+            declared: run.declaration.clone(),
             set_size: set.len(),
             set,
             ..Self::this_process(run.label.clone())

@@ -180,7 +180,7 @@ pub(super) fn start(
     Ok(Resources { program, signals, timer, command, lock, parent, ci_job, cancels_on_term })
 }
 
-fn find_program(run: &RunSettings) -> anyhow::Result<Program> {
+pub(crate) fn find_program(run: &RunSettings) -> anyhow::Result<Program> {
     Ok(match run.command.clone().context("a run needs a command")? {
         Command::Shell(line) => Program::in_shell(run.shell.as_deref(), line)?,
         Command::Descriptor(_) => Program::none(),

@@ -89,6 +89,7 @@ files! {
     failing_lines: "failing_lines.txt",
     edits: "edits.txt",
     ending_a_problem: "ending_a_problem.txt",
+    declared_jobs: "declared_jobs.txt",
     freezes: "freezes.txt",
     alerts: "alerts.txt",
     log: "log.txt",

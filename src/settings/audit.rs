@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::file::{File, Mistake, Section, Value};
+use super::refusal::Refusal;
 use super::sources::Sources;
 use super::table::{self, SettingSpec};
-use super::{RunSettings, jobs, run, timetable};
+use super::{RunSettings, declaration, jobs, run, timetable};
 use crate::cli::{LockArgs, OnLostArg, RunArgs};
 use crate::exit::Error;
 use crate::job::Configured;
@@ -55,6 +57,7 @@ impl Audit {
         Configured {
             refusal: self.trial(Some(key)).err(),
             ttl_refusal: run::ttl(None, &sources).err(),
+            declaration: sources.command().and_then(|_| declaration::without_run(&self.file)),
             ..timetable::configured(&sources, is_named, self.started)
         }
     }
@@ -62,6 +65,13 @@ impl Audit {
     /// What the file says about a retry on `key`. It omits the schedule, since the time zone's file may hang.
     pub(crate) fn configured_for_retry(&self, key: &Key) -> Configured {
         timetable::configured(&jobs::of_plain_run(&self.file, Some(key)), false, self.started)
+    }
+
+    /// The settings of `rlock run -k KEY` and the file's path, if the table of `key` has a command and no mistake.
+    pub(crate) fn declared_run(&self, key: &Key) -> Option<(RunSettings, &Path)> {
+        let sources = jobs::of_plain_run(&self.file, Some(key));
+        let run = sources.command().and_then(|_| self.trial(Some(key)).ok())?;
+        Some((RunSettings { refusal: Refusal::of_line(&run, &sources), ..run }, self.file.path()))
     }
 
     /// Returns an error for each config line that could not be read as a setting.

@@ -13,8 +13,8 @@ use super::refusal::Refusal;
 use super::sources::Sources;
 use super::values::{key, keys};
 use super::{
-    DoctorSettings, DoctorTask, FreezeSettings, ListTask, Output, Patterns, Settings, Task, claims, command, duration,
-    follow_job, foreign_name, hold, jobs, monitoring, run, store, table, trace, warnings,
+    DoctorSettings, DoctorTask, FreezeSettings, ListTask, Output, Patterns, Settings, Task, claims, command,
+    declaration, duration, follow_job, foreign_name, hold, jobs, monitoring, run, store, table, trace, warnings,
 };
 use crate::cli::{Cli, DoctorArgs, TaskArgs, TransferArgs};
 use crate::exit::{Error, ExitKind};
@@ -67,8 +67,9 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
         store.grace_with_past = store.grace_with_past.map(|_| timing::grace_with_past(run.ttl));
         run.refusal = Refusal::of(run, store::given_url(&cli.global, sources).as_ref(), sources)?;
     }
-    if let (TaskArgs::Run(args), Task::Run(run)) = (&cli.task, &task) {
+    if let (TaskArgs::Run(args), Task::Run(run)) = (&cli.task, &mut task) {
         command::require(args, run, &file)?;
+        run.declaration = sources.command().and_then(|_| declaration::of_run(&cli.global, args, &file));
     }
 
     input_warnings.extend(warnings::about(cli, sources, &task));

@@ -12,7 +12,7 @@ use super::refusal::Refusal;
 use super::sources::Sources;
 use super::{Command, ReportTarget, Task, command, once, order, period, table, timetable, values};
 use crate::ci::{GitHubJob, JobProcesses};
-use crate::claim::{ClaimOptions, EarlierBuilds, Limit};
+use crate::claim::{ClaimOptions, Declaration, EarlierBuilds, Limit};
 use crate::cli::{AcquireArgs, Format, LockArgs, OnLostArg, RunArgs};
 use crate::exit::{Error, ExitKind};
 use crate::job::schedule::timetable::Timetable;
@@ -119,6 +119,8 @@ pub struct RunSettings {
     pub shell: Option<PathBuf>,
     /// The command; `None` for `acquire`.
     pub command: Option<Command>,
+    /// Where the command came from, if that was the config file.
+    pub(crate) declaration: Option<Declaration>,
     /// A warning to print only if the run has to wait.
     pub(crate) wait_warning: Option<String>,
     /// A checksum of the command line, ignoring the date and time in it.
@@ -236,6 +238,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         forward: false,
         shell: None,
         command: None,
+        declaration: None,
         wait_warning: None,
         command_checksum: None,
         words_checksum: None,

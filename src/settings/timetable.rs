@@ -13,7 +13,7 @@ use crate::clock::ms;
 use crate::exit::{Error, ExitKind};
 use crate::job::schedule::period::Period;
 use crate::job::schedule::timetable::Timetable;
-use crate::job::{Configured, JobSchedule};
+use crate::job::{Configured, JobSchedule, UNFIT_FOR_RETRY};
 
 /// Reads a job's monitoring settings, skipping invalid values. `is_named` means that the key has its own table, so
 /// the job is known to exist.
@@ -26,9 +26,8 @@ pub(super) fn configured(sources: &Sources, is_named: bool, now: Duration) -> Co
     let name = sources.value_in_file(table::NAME).ok().flatten();
     let counts_holds = name.is_none() && sources.in_file(table::ONCE_PER).is_none();
     let line = every.map(|every| JobSchedule::of_table(name.unwrap_or_default(), timetable.as_ref(), ms(every)));
-    let unfit: [&table::SettingSpec; 3] = [table::ATTEMPTS, table::EXPECT, table::JITTER];
-    let unfit = unfit.into_iter().filter(|setting| sources.in_file(setting).is_some()).map(table::SettingSpec::name);
-    let unfit_for_retry = unfit.chain(sources.is_on(table::SKIP).then(|| table::SKIP.name())).collect();
+    let is_set = |name: &&str| table::named(name).is_some_and(|setting| sources.in_file(setting).is_some());
+    let unfit_for_retry = UNFIT_FOR_RETRY.into_iter().filter(is_set).collect();
     Configured { every, timetable, warn_held, line, counts_holds, unfit_for_retry, ..Configured::default() }
 }
 

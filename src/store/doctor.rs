@@ -18,10 +18,11 @@ pub(super) const UNSYNCHRONISED_MS: u64 = 1000;
 pub(crate) const INCOMPLETE: &str = "incomplete";
 
 /// The valid values of `--accept`: [`INCOMPLETE`] and the name of every check.
-pub(crate) const CHECKS: &str = "alarm backup clients clock commands compaction config damage directory disk eviction \
-    failover_time fsync health incomplete independence keys layout lock-delay maintenance members memory min_replicas \
-    partition permissions persistence publication quorum reachability recovery redundancy replica_clock replication \
-    restart restart_clock role sentinels session settings sweep tls tls_verification tracking ttl version writes";
+pub(crate) const CHECKS: &str = "alarm backup clients clock commands compaction config config_writers damage directory \
+    disk eviction failover_time fsync health incomplete independence keys layout lock-delay maintenance members memory \
+    min_replicas partition permissions persistence program publication quorum reachability recovery redundancy \
+    replica_clock replication restart restart_clock role sentinels session settings sweep tls tls_verification tracking \
+    ttl version writes";
 
 /// How many servers are diagnosed at once; each takes a thread and a descriptor.
 const AT_ONCE: usize = 16;

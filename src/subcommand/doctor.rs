@@ -1,5 +1,6 @@
 //! `rlock doctor`: what is unsafe about the store, and how to fix it.
 
+mod command;
 mod config;
 mod slips;
 
@@ -47,7 +48,8 @@ pub(crate) fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Re
         keeps_log,
     };
     let refusal = registry::run_refusal(client.store.as_ref(), doctor.ttl, settings.store.options.replicas);
-    let in_file = config::findings(&settings.audit, client.store.as_ref(), refusal.as_deref());
+    let mut in_file = config::findings(&settings.audit, client.store.as_ref(), refusal.as_deref());
+    in_file.extend(doctor.key.iter().flat_map(|key| command::findings(&settings, key)));
     let diagnosis = client.request(|store, deadline| store.diagnose(&request, deadline.left()));
     let mut diagnosis = diagnosis.inspect_err(|_| config::log_problems(&client.logger, &in_file))?;
     diagnosis.findings.extend(in_file);

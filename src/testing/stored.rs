@@ -11,7 +11,7 @@ use crate::lock::claim_file::ClaimInfo;
 use crate::store::transfer::Work;
 
 /// The parts that several formats have. A text names one as `$NAME`, and a part may name those after it.
-const PARTS: [(&str, &str); 10] = [
+const PARTS: [(&str, &str); 11] = [
     ("$STATE", r#"{"number":7,"holders":[$ENTRY],"queue":[$ENTRY],"traces":[$TOMBSTONE]}"#),
     (
         "$ENTRY",
@@ -37,7 +37,9 @@ const PARTS: [(&str, &str); 10] = [
     (
         "$JOB",
         r#"{"at_ms":1,"timetable":2,"schedule":"day","zone":"UTC0","overdue_after_ms":3,"own_ttl":true,"cmd":"c","args":4,
-            "once_per":{"rule":"UTC0 day","keys":{"listed":["k"],"size":2}},"done":"d","replaced":true,
+            "once_per":{"rule":"UTC0 day","keys":{"listed":["k"],"size":2}},
+            "declared":{"declaration":$DECLARATION,"host":"h","user":"u","keys":{"listed":["k"],"size":2},"args":4},
+            "done":"d","replaced":true,
             "edits":{"lines":[{"name":"a","timetable":1,"schedule":"day","every_ms":2}],"hosts":{"h":3},
             "behind":["h",4],"lapses_ms":5},
             "host":"h","success_ms":5,"successes":{"p":{"at_ms":12,"longest_ms":11}},
@@ -53,6 +55,7 @@ const PARTS: [(&str, &str); 10] = [
             "owed":{"cause":"turned_away","line":{"name":"a"},"once_per":{"rule":"UTC0 day"},"next_ms":1,
             "allowance_ms":2,"noted_ms":3}}"#,
     ),
+    ("$DECLARATION", r#"{"config":"/c","own_store":true,"own_options":["shell"]}"#),
     ("$DUE", r#"{"timetable":1,"period_ms":2,"next_ms":3,"next_end_ms":4,"after_ms":5,"chosen":true}"#),
     ("$HISTOGRAM", r#"{"buckets":[1,2,3,4,5,6,7,8,9],"count":1,"sum_ms":2}"#),
     (
@@ -76,6 +79,7 @@ pub(crate) fn assert_stored_as<T: Serialize + DeserializeOwned>(text: &str) {
 fn claims_keep_their_stored_form() {
     assert_stored_as::<State>("$STATE");
     assert_stored_as::<Memory>("$MEMORY");
+    assert_stored_as::<crate::claim::Declaration>("$DECLARATION");
     assert_stored_as::<FreezeList>(
         r#"{"revision":1,"ttl_ms":5,"all":[{"id":$ID,"since_ms":1,"until_ms":2,"length_ms":3,"waiting":true,
             "claims":true,"tag":$ID,"argument":"job:*","host":"h","pid":4,"user":"u","reason":"r","later":true}]}"#,

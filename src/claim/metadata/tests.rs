@@ -28,6 +28,20 @@ fn only_a_member_of_the_metadata_allows_a_pause() {
     }
 }
 
+#[test]
+fn a_declaration_is_stored_whole_and_only_where_it_cuts_nothing_else() {
+    let text = r#""pid":1,"declared":{"config":"/c","own_options":["shell"],"own_store":true}"#;
+    let owner = Owner::from_members(text);
+    let members = |text: &str| serde_json::from_str::<Value>(&format!("{{{text}}}")).unwrap();
+    assert_eq!(members(&owner.to_members()), members(text));
+    for length in [900, 980, 2000] {
+        let owner = Owner { label: Some("x".repeat(length)), ..owner.clone() };
+        let stored = Owner::from_members(&owner.to_members());
+        assert_eq!(stored.declared.is_some(), length != 980);
+        assert_eq!(Owner { declared: None, ..stored }.to_members(), released_metadata(&owner, ClaimOptions::default()));
+    }
+}
+
 /// A copy of the metadata encoder of 0.8.0, which shares no constants with the current encoder.
 fn released_metadata(owner: &Owner, options: ClaimOptions) -> String {
     let longest = if options == ClaimOptions::default() { 1024 } else { 928 };

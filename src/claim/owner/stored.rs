@@ -7,7 +7,7 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer as _};
 use serde_json::Value;
 
-use super::Owner;
+use super::{Declaration, Owner};
 use crate::claim::metadata::{LONGEST_METADATA, LONGEST_OPTIONS};
 use crate::claim::options::ClaimOptions;
 use crate::text::cut_with_ellipsis;
@@ -39,6 +39,7 @@ stored_fields! {
     acquired freeze machine boot ci_job pause_at_most_ms
     once once_name once_per
     set set_size
+    declared
 }
 
 impl Owner {
@@ -65,13 +66,18 @@ impl Owner {
         options.applied_to(&self.members_within(LONGEST_METADATA - reserved))
     }
 
-    /// Halves the room for each text until all members fit into `longest` bytes.
+    /// Halves the room for each text until all members fit into `longest` bytes. `declared` only serves advice, so it
+    /// gets the room that the others leave.
     fn members_within(&self, longest: usize) -> String {
         let mut room = LONGEST_METADATA;
         loop {
             let members = self.members(room);
-            if members.len() <= longest || room == 0 {
+            if members.len() <= longest {
                 return members;
+            }
+            let others = Self { declared: None, ..self.clone() }.members(room);
+            if others.len() <= longest || room == 0 {
+                return others;
             }
             room /= 2;
         }
@@ -173,6 +179,16 @@ impl StoredField for bool {
 
     fn written(&self, _: usize) -> Option<Value> {
         self.then_some(true.into())
+    }
+}
+
+impl StoredField for Option<Declaration> {
+    fn read(&mut self, value: Value) {
+        *self = Declaration::deserialize(value).ok();
+    }
+
+    fn written(&self, _: usize) -> Option<Value> {
+        serde_json::to_value(self.as_ref()?).ok()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::claim::Declaration;
 use crate::exit::Error;
 use crate::job::JobSchedule;
 use crate::job::schedule::timetable::Timetable;
@@ -19,6 +20,8 @@ pub(crate) struct Configured {
     pub(crate) counts_holds: bool,
     /// The settings of the file that would refuse, delay or reschedule a retry with `--once`.
     pub(crate) unfit_for_retry: Vec<&'static str>,
+    /// The file, if the key's table has a command.
+    pub(crate) declaration: Option<Declaration>,
     /// The config error with which a run without options would fail.
     pub(crate) refusal: Option<Error>,
     /// The error with which `run` and `hold` would reject the configured ttl, which may still suit `acquire`.

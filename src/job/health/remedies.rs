@@ -71,7 +71,7 @@ impl Health<'_> {
 
     fn for_failure(&self, line: &JobSchedule) -> Vec<Remedy> {
         if self.closed_period(line).is_some_and(|period| self.log.now_ms < period.end_ms()) {
-            return vec![Remedy::RunAgain, self.dismissal(line)];
+            return vec![self.for_closed_period(line), self.dismissal(line)];
         }
         // A retry would be refused too, or skipped.
         match self.failure_of(line).and_then(|run| run.cause()).filter(|cause| cause.refusal().is_some()) {
@@ -81,14 +81,21 @@ impl Health<'_> {
                 return vec![Remedy::RunOwnLine, retirement];
             }
             Some(Cause::UnnamedJob) => return vec![Remedy::AddName, self.dismissal(line)],
-            Some(_) => return vec![Remedy::RunOwnLine, self.dismissal(line)],
-            None => {}
+            // The mistake is in the crontab line. One in the config file is gone for a retry too, once it is corrected.
+            Some(_) if self.declared(line).is_none() => return vec![Remedy::RunOwnLine, self.dismissal(line)],
+            _ => {}
         }
         let mut remedies = self.retries(line);
         let is_outdated = !line.is_scheduled() && self.relative(line).is_some_and(|it| it.later_success_ms.is_some());
         remedies.insert(if is_outdated { 0 } else { remedies.len() }, self.dismissal(line));
         let is_blocked = self.is_held || self.running.contains(line);
         is_blocked.then_some(Remedy::FreeKey).into_iter().chain(remedies).collect()
+    }
+
+    /// How to run a job whose present period is closed. Unlike `--again`, its ID repeats no work. But 0.8.0 skips that
+    /// ID, and only a command in the config file shows that the job's host has a later release.
+    fn for_closed_period(&self, line: &JobSchedule) -> Remedy {
+        self.declared(line).and_then(|_| self.present_id(line)).map_or(Remedy::RunAgain, Remedy::Retry)
     }
 
     fn for_overdue(&self, deadline: &Deadline) -> Vec<Remedy> {
@@ -100,7 +107,9 @@ impl Health<'_> {
             // A run now would be repeated at that time.
             Some(Owing::Moved(at_ms)) if at_ms > self.log.now_ms => return vec![self.dismissal(&line)],
             // The present period is closed, so the job's usual command would be skipped.
-            Some(_) if self.open_id(&line).is_none() => return vec![Remedy::RunAgain, self.dismissal(&line)],
+            Some(_) if self.open_id(&line).is_none() => {
+                return vec![self.for_closed_period(&line), self.dismissal(&line)];
+            }
             _ => {}
         }
         let mut remedies = self.retries(&line);

@@ -16,7 +16,7 @@ use crate::job::identity::Edits;
 use crate::job::schedule::due::Due;
 use crate::job::schedule::expectation::Expectation;
 use crate::job::schedule::timetable::Timetable;
-use crate::job::{JobSchedule, LogEntry, OncePer, Run, RunResult, Unknown, is_default, remembered_for_ms};
+use crate::job::{DeclaredRun, JobSchedule, LogEntry, OncePer, Run, RunResult, Unknown, is_default, remembered_for_ms};
 
 /// The stored state of one job under one schedule. Times are milliseconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +24,7 @@ use crate::job::{JobSchedule, LogEntry, OncePer, Run, RunResult, Unknown, is_def
 pub(crate) struct Job {
     /// When the job's last run or skip ended, or when the job was retired.
     at_ms: u64,
-    /// The checksum of the scheduled times. This field and the next seven come from the metadata of the latest run with
+    /// The checksum of the scheduled times. This field and the next eight come from the metadata of the latest run with
     /// this name and schedule.
     #[serde(skip_serializing_if = "Option::is_none")]
     timetable: Option<u64>,
@@ -42,6 +42,8 @@ pub(crate) struct Job {
     args: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     once_per: Option<OncePer>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    declared: Option<DeclaredRun>,
     /// The ID of the last period of `--once-per` that is known to be done.
     #[serde(skip_serializing_if = "Option::is_none")]
     done: Option<String>,
@@ -188,6 +190,7 @@ impl Job {
         self.cmd.clone_from(&owner.cmd);
         self.args = owner.args;
         self.once_per = OncePer::of(owner);
+        self.declared = DeclaredRun::of(owner);
         self.edits.on_present(run);
         self.follow_owed(run);
         if let Some(skip) = self.commands.take_lost_skip(run) {
@@ -333,6 +336,12 @@ impl Job {
 
     pub(crate) fn once_per(&self) -> Option<&OncePer> {
         self.once_per.as_ref()
+    }
+
+    /// The job's last run, if its command came from the config file.
+    pub(crate) fn declared(&self) -> Option<&DeclaredRun> {
+        // On Redis, 0.8.0 keeps this member when it stores a run with another command.
+        self.declared.as_ref().filter(|run| run.args == self.args)
     }
 
     pub(crate) fn by_hand_began_ms(&self) -> Option<u64> {

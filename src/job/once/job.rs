@@ -170,7 +170,7 @@ impl JobNote {
     }
 
     /// The checksum of the command line, without the date and time.
-    pub(super) fn line_checksum(&self) -> u16 {
+    pub(in crate::job) fn line_checksum(&self) -> u16 {
         self.timeless.unwrap_or(self.args)
     }
 

@@ -30,6 +30,10 @@ impl KeySet {
         (self.listed.len() == self.size).then(|| self.listed.iter().map(String::as_str).collect())
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.size.max(1)
+    }
+
     /// Whether the two sets agree in all that is known of both.
     pub(crate) fn matches(&self, other: &Self) -> bool {
         self.size == other.size && self.listed.iter().zip(&other.listed).all(|(own, other)| own == other)

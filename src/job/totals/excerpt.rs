@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Totals;
-use crate::claim::Owner;
+use crate::claim::{Declaration, Owner};
 use crate::job::failures::{FailedLines, FailedPrograms};
 use crate::job::{Configured, Failure, Health, History, JobSchedule, Jobs, LogEntry, RunResult, is_default};
 
@@ -150,6 +150,7 @@ fn public_part(entry: &LogEntry) -> LogEntry {
         once_per: owner.once_per,
         backfill: owner.backfill,
         ahead: owner.ahead,
+        declared: owner.declared.map(|it| Declaration { config: it.config, ..Declaration::default() }),
         set: owner.set,
         set_size: owner.set_size,
         expect_ms: owner.expect_ms,

@@ -8,7 +8,7 @@ use crate::job::once::job::StoredId;
 use crate::job::once::{self, OnceRecord};
 use crate::job::schedule::period::{Interval, is_period};
 use crate::job::{JobSchedule, OncePer, attempts_left};
-use crate::report::job::{self, USUAL_OPTIONS};
+use crate::report::job::{self, Rerun};
 use crate::report::phrases::{and_more, brief_id};
 use crate::store::glob;
 use crate::suggestion;
@@ -65,6 +65,11 @@ impl Blocks<'_> {
         let other_keys = if record.job.as_ref().is_some_and(|job| job.key_count > 1) { "--key=OTHER... " } else { "" };
         let name = stored.name.map(|name| format!(" --name={}", quoted(name))).unwrap_or_default();
         let text = format!("the bypass repeats finished work (for a missed run, see: {})", self.status_command());
+        let declared = job::health(self.log, None, self.configured).declared_by(record);
+        let options = job::options_of(stored.name, stored.id) + " --again";
+        if let Some(rerun) = declared.and_then(|run| Rerun::for_id(&run, self.key, &run.keys, &options)) {
+            return (format!("{text}; {}", rerun.instruction()), rerun.command);
+        }
         (text, self.run_with(&format!("{other_keys}--once={}{name} --again", quoted(stored.id))))
     }
 
@@ -79,8 +84,8 @@ impl Blocks<'_> {
         let has_later_success = self.log.totals.last_success_ms > Some(record.at_ms);
         let caution =
             if has_later_success { "; another run has succeeded since, and may have done this work" } else { "" };
-        if let Some(command) = job::retry(self.key, self.log, self.configured, record) {
-            return (format!("the retry {effect}{caution}; add {USUAL_OPTIONS}"), command);
+        if let Some(rerun) = job::retry(self.key, self.log, self.configured, record) {
+            return (format!("the retry {effect}{caution}; {}", rerun.instruction()), rerun.command);
         }
         let own = format!("a run with all the job's keys and {} {effect}", job::options_of(name, id));
         (format!("follow status; if it has no advice, {own}{caution}"), self.status_command())

@@ -2,20 +2,19 @@
 
 use serde::Serialize;
 
+use super::rerun::Rerun;
 use super::{detail, minute_in};
 use crate::claim::Owner;
+use crate::job::once::OnceRecord;
 use crate::job::once::job::{MARK, StoredId};
 use crate::job::schedule::period::{Interval, brief, is_period};
 use crate::job::{
-    Configured, Deadline, Failure, Health, History, JobSchedule, KeySet, OnceId, Owing, Problem, Remedy, RetireTarget,
-    attempts_left,
+    Configured, Deadline, DeclaredRun, Failure, Health, History, JobSchedule, KeySet, OnceId, Owing, Problem, Remedy,
+    RetireTarget, attempts_left,
 };
 use crate::report::ticked;
 use crate::suggestion;
 use crate::text::{quoted, short_ms};
-
-/// The options that each retry needs: they decide whether a run succeeds, and are not stored.
-pub(crate) const USUAL_OPTIONS: &str = "the job's usual --success-codes and --max-runtime";
 
 const REPLACES: &str = "If it succeeds, the job will not run again in that period";
 
@@ -74,7 +73,12 @@ impl Adviser<'_> {
             _ => detail::short_cause(problem, self.log),
         };
         let heading = heading + &self.on_relative(problem).unwrap_or_default();
-        self.health.remedies(problem).iter().map(|remedy| self.advice(&heading, remedy)).collect()
+        let job = match problem {
+            Problem::Failing(failure) => Some(failure.line.clone()),
+            Problem::Overdue(deadline) => Some(deadline.job()),
+            _ => None,
+        };
+        self.health.remedies(problem).iter().map(|remedy| self.advice(&heading, job.as_ref(), remedy)).collect()
     }
 
     /// The end of a heading, which names another job or schedule that may have done the work.
@@ -97,16 +101,16 @@ impl Adviser<'_> {
     fn retry(&self, open: &OnceId, is_backfill: bool) -> (AdvisedAction, String, Option<String>) {
         let relative = self.health.relative(&open.job);
         let is_past = is_backfill || relative.is_some() && !open.job.is_scheduled();
-        let command = self.run(open, "COMMAND");
-        let how = match command {
+        let rerun = self.rerun(open, "");
+        let how = match &rerun {
             // The job's usual command would run the present period instead.
             None if is_past => format!("run the job with all its keys and {}", id_options(open)),
             None => "run the job's usual rlock command without --attempts".into(),
             // Under other keys, the job has other records, and may have done this ID.
-            Some(_) if open.keys != KeySet::default() => {
-                format!("if the job still has these keys, run this with {USUAL_OPTIONS}")
+            Some(rerun) if open.keys != KeySet::default() => {
+                format!("if the job still has these keys, run this {}", rerun.manner())
             }
-            Some(_) => format!("run this with {USUAL_OPTIONS}"),
+            Some(rerun) => format!("run this {}", rerun.manner()),
         };
 
         let effect = match relative {
@@ -114,38 +118,61 @@ impl Adviser<'_> {
             Some(_) if open.job.is_scheduled() => format!(
                 ". Do so only if the job still has this schedule, since it is an extra run beside the other's. {REPLACES}"
             ),
+            Some(_) if rerun.as_ref().is_some_and(|it| !it.has_placeholder()) => ". This is an extra run".into(),
             Some(_) => ". This is an extra run. To clear this alarm, COMMAND must be that of the failed run".into(),
             None if is_period(&open.id) => format!(". {REPLACES}"),
             None => String::new(),
         };
-        (AdvisedAction::Retry, format!("To retry {}, {how}{effect}", subject(self.health, open)), command)
+        let text = format!("To retry {}, {how}{effect}", subject(self.health, open));
+        (AdvisedAction::Retry, text, rerun.map(|rerun| rerun.command))
+    }
+
+    /// The text and the command that start `job` as its scheduler does. `how` says what to change in its usual command.
+    fn own_line(&self, job: Option<&JobSchedule>, how: &str) -> (AdvisedAction, String, Option<String>) {
+        let name = job.and_then(JobSchedule::name_of_ids);
+        match self.declared(job).and_then(|run| Rerun::as_scheduled(&run, self.key, name)) {
+            Some(rerun) => usual(&format!("this {}", rerun.manner()), Some(rerun.command)),
+            None => usual(&format!("the job's usual rlock command{how}"), None),
+        }
+    }
+
+    /// The run that shows where the command of `job` is. Without a job on record, only this host's file can show that.
+    fn declared(&self, job: Option<&JobSchedule>) -> Option<DeclaredRun> {
+        job.map_or_else(|| self.health.declared_here(), |job| self.health.declared(job))
     }
 
     /// The text and the command that repeat an ID whose run has failed only for its background work.
     fn repeat(&self, done: &OnceId) -> (AdvisedAction, String, Option<String>) {
-        let options = id_options(done) + " --again";
-        let command = done.keys.all(self.key).map(|keys| self.run_line(&keys, &options, "COMMAND"));
-        let how =
-            if command.is_some() { format!("this with {USUAL_OPTIONS}") } else { format!("the job with {options}") };
+        let rerun = self.rerun(done, " --again");
+        let how = match &rerun {
+            Some(rerun) => format!("this {}", rerun.manner()),
+            None => format!("the job with {} --again", id_options(done)),
+        };
         let text = format!(
             "The command had succeeded, so {} counts as done. If its background work must be repeated, run {how}",
             subject(self.health, done)
         );
-        (AdvisedAction::Retry, text, command)
+        (AdvisedAction::Retry, text, rerun.map(|rerun| rerun.command))
     }
 
-    /// The retry that `inspect` gives for the ID `stored`. `None` if its keys are unknown, or if `status` has other
+    /// The retry that `inspect` gives for the ID of `record`. `None` if its keys are unknown, or if `status` has other
     /// advice to give first.
-    pub(super) fn plain_retry(&self, stored: StoredId<'_>, has_one_key: bool) -> Option<String> {
+    pub(super) fn plain_retry(&self, record: &OnceRecord) -> Option<Rerun> {
+        let stored = StoredId::parse(&record.id);
         let problems = self.health.problems();
         let is_settled = problems.is_empty() && self.health.still_due().is_empty();
         if is_settled {
-            return has_one_key.then(|| self.run_line(&[self.key], &options_of(stored.name, stored.id), "COMMAND"));
+            let options = options_of(stored.name, stored.id);
+            if let Some(run) = self.health.declared_by(record) {
+                return Rerun::for_id(&run, self.key, &run.keys, &options);
+            }
+            let has_one_key = record.job.as_ref().is_none_or(|job| job.key_count <= 1);
+            return has_one_key.then(|| Rerun::with_placeholder(self.run_line(&[self.key], &options, "COMMAND")));
         }
         problems.iter().find_map(|problem| {
             let Remedy::Retry(open) = self.health.remedies(problem).into_iter().next()? else { return None };
             let is_same = open.id == stored.id && open.job.name_of_ids() == stored.name;
-            if is_same && self.health.relative(&open.job).is_none() { self.run(&open, "COMMAND") } else { None }
+            if is_same && self.health.relative(&open.job).is_none() { self.rerun(&open, "") } else { None }
         })
     }
 
@@ -155,7 +182,7 @@ impl Adviser<'_> {
         let line = |at_ms: Option<u64>, remedy: &Remedy| {
             let run = at_ms.map_or("a run".into(), |at_ms| format!("the run of {}", self.time(&job, at_ms)));
             let owed = detail::named(&job, &format!("{run} is still owed"));
-            let Advice { text, command, .. } = self.advice(&owed, remedy);
+            let Advice { text, command, .. } = self.advice(&owed, Some(&job), remedy);
             let command = command.map(|command| format!(": {command}")).unwrap_or_default();
             format!("{}: {owed}. {text}{command}", ticked(self.key))
         };
@@ -174,7 +201,7 @@ impl Adviser<'_> {
         let is_used_up = attempts_left(self.log, &open.id, &open.job) == Some(0);
         let then = if is_used_up { "which has no attempts left" } else { "so the job will run again" };
         let text = format!("a manual run has succeeded without marking {} as done, {then}", subject(self.health, open));
-        self.advice(&detail::named(&open.job, &text), &Remedy::MarkDone(open.clone()))
+        self.advice(&detail::named(&open.job, &text), Some(&open.job), &Remedy::MarkDone(open.clone()))
     }
 
     fn time(&self, job: &JobSchedule, at_ms: u64) -> String {
@@ -201,28 +228,26 @@ impl Adviser<'_> {
         format!("the run of {which} has failed{then}")
     }
 
-    fn advice(&self, problem: &str, remedy: &Remedy) -> Advice {
+    fn advice(&self, problem: &str, job: Option<&JobSchedule>, remedy: &Remedy) -> Advice {
         let on_key = |subcommand: &str| Some(suggestion::command(subcommand, &[self.key]));
-        let usual = |how| {
-            let text = format!("To retry, run the job's usual rlock command{how}, unless somebody already has");
-            (AdvisedAction::Retry, text, None)
-        };
         let (action, text, command) = match remedy {
             Remedy::Retry(open) => self.retry(open, false),
             Remedy::Backfill(past) => self.retry(past, true),
             Remedy::Repeat(done) => self.repeat(done),
-            Remedy::RunOwnLine => usual(""),
-            Remedy::RunWithoutAttempts => usual(" without --attempts"),
-            Remedy::RunAgain => usual(" with --again"),
+            Remedy::RunOwnLine => self.own_line(job, ""),
+            Remedy::RunWithoutAttempts => self.own_line(job, " without --attempts"),
+            Remedy::RunAgain => usual("the job's usual rlock command with --again", None),
             Remedy::AddName => (
                 AdvisedAction::Retry,
                 "To retry, add --name NAME to the job's usual rlock command. One job needs the same name on every host"
                     .into(),
                 None,
             ),
-            Remedy::MoveRedirection(has_id) => (AdvisedAction::Retry, move_redirection(*has_id), None),
+            Remedy::MoveRedirection(has_id) => {
+                (AdvisedAction::Retry, move_redirection(*has_id, self.declared(job).is_some()), None)
+            }
             Remedy::MarkDone(open) => {
-                let command = self.run(open, MARK);
+                let command = open.keys.all(self.key).map(|keys| self.run_line(&keys, &id_options(open), MARK));
                 let how = match command {
                     None => ", run the job's usual rlock command without --attempts, and with `true` as the command",
                     Some(_) => "",
@@ -265,9 +290,13 @@ impl Adviser<'_> {
         }
     }
 
-    /// The line that runs `command` for an open ID; `None` unless all the job's keys are known.
-    fn run(&self, open: &OnceId, command: &str) -> Option<String> {
-        Some(self.run_line(&open.keys.all(self.key)?, &id_options(open), command))
+    /// The line that runs a job for `id`, with `more` options. `None` unless all the job's keys are known.
+    fn rerun(&self, id: &OnceId, more: &str) -> Option<Rerun> {
+        let options = id_options(id) + more;
+        match self.health.declared(&id.job) {
+            Some(run) => Rerun::for_id(&run, self.key, &id.keys, &options),
+            None => Some(Rerun::with_placeholder(self.run_line(&id.keys.all(self.key)?, &options, "COMMAND"))),
+        }
     }
 
     fn run_line(&self, keys: &[&str], options: &str, command: &str) -> String {
@@ -294,12 +323,15 @@ impl Adviser<'_> {
     }
 }
 
-fn move_redirection(has_id: bool) -> String {
+/// The advice to run `what`, which has no ID that would make a second start harmless.
+fn usual(what: &str, command: Option<String>) -> (AdvisedAction, String, Option<String>) {
+    (AdvisedAction::Retry, format!("To retry, run {what}, unless somebody already has"), command)
+}
+
+fn move_redirection(has_id: bool, is_declared: bool) -> String {
     let again = if has_id { " with --again" } else { "" };
-    format!(
-        "Put the redirection inside the command, as in -c 'COMMAND > FILE'. Then run the job{again} to write \
-         the file anew"
-    )
+    let example = if is_declared { "command = \"dump > FILE\"" } else { "-c 'COMMAND > FILE'" };
+    format!("Put the redirection inside the command, as in {example}. Then run the job{again} to write the file anew")
 }
 
 /// Names an ID, as in `the period that began 2027-03-01 02:30 CET`.

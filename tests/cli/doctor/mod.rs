@@ -2,6 +2,7 @@
 
 mod acl;
 mod advice;
+mod declared_commands;
 mod deployments;
 mod protections;
 

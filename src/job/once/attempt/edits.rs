@@ -39,8 +39,8 @@ impl Attempt {
         match self.cadence() {
             // A later run has closed the period while this one, which was on time, waited for the lock.
             Some(cadence) if record.is_closed() => cadence.is_late_for_cron(),
-            // `--once ID` makes up a period that is closed, but owed.
-            None if record.is_owed() => false,
+            // `--once ID` makes up a period that is closed, since no run has done it.
+            None if record.is_closed() => false,
             _ => record.done,
         }
     }

@@ -2,6 +2,7 @@
 
 mod advice;
 mod by_hand;
+mod declared;
 mod periods;
 mod retention;
 mod second_mishaps;
