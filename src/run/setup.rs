@@ -184,7 +184,10 @@ pub(super) fn check_line(context: &mut RunContext<'_>) -> Result<Program, Error>
     if run.job_processes.as_ref().is_some_and(JobProcesses::has_ended) {
         return Err(ExitKind::Busy.error(JOB_HAS_ENDED));
     }
+    find_program(run)
+}
 
+pub(crate) fn find_program(run: &RunSettings) -> Result<Program, Error> {
     match run.command.clone() {
         Some(Command::Shell(line)) => Program::in_shell(run.shell.as_deref(), line),
         Some(Command::Argv(args)) => Program::find(args),

@@ -12,9 +12,9 @@ use super::leftovers::{self, Leftovers};
 use super::once::OnceSettings;
 use super::refusal::Refusal;
 use super::sources::Sources;
-use super::{Command, Origins, ReportTarget, Task, once, order, period, table, timetable, values};
+use super::{Command, Origins, ReportTarget, Task, command, once, order, period, table, timetable, values};
 use crate::ci::{GitHubJob, JobProcesses};
-use crate::claim::{ClaimOptions, EarlierBuilds, Limit};
+use crate::claim::{ClaimOptions, Declaration, EarlierBuilds, Limit};
 use crate::cli::{AcquireArgs, Format, LockArgs, OnLostArg, RunArgs};
 use crate::exit::{Error, ExitKind};
 use crate::job::schedule::timetable::Timetable;
@@ -121,6 +121,8 @@ pub struct RunSettings {
     pub shell: Option<PathBuf>,
     /// The command; `None` for `acquire`.
     pub command: Option<Command>,
+    /// Where the command came from, if that was the config file.
+    pub(crate) declaration: Option<Declaration>,
     /// A warning to print only if the run has to wait.
     pub(crate) wait_warning: Option<String>,
     /// A checksum of the command line, ignoring the date and time in it.
@@ -248,6 +250,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         forward: false,
         shell: None,
         command: None,
+        declaration: None,
         wait_warning: None,
         command_checksum: None,
         words_checksum: None,
@@ -292,6 +295,7 @@ pub(super) fn run(
     let ttl = ttl(args.ttl.as_ref(), sources)?;
     let lock = lock(&args.lock, ttl, args.skip || sources.is_on(table::SKIP), sources)?;
     let hold_at_least = sources.value(table::HOLD_AT_LEAST, args.hold_at_least.as_ref())?;
+    let command = command::resolve(args, sources);
     let mut run = RunSettings {
         has_own_ttl: args.ttl.is_some() || args.lock.unset.iter().any(|name| name == table::TTL.name()),
         resets_build: args.again && lock.supersede,
@@ -313,11 +317,11 @@ pub(super) fn run(
         max_queue: sources.value(table::MAX_QUEUE, args.max_queue.as_ref())?,
         once_name: sources.value(table::NAME, args.once_name.as_ref())?,
         forward: !(args.no_forward || sources.is_on(table::NO_FORWARD)),
-        shell: match cli_shell(args.shell_path.as_ref(), args.shell.is_some())? {
+        shell: match cli_shell(args.shell_path.as_ref(), matches!(command, Command::Shell(_)))? {
             None => sources.value_in_file(table::SHELL)?,
             chosen => chosen,
         },
-        command: Some(args.shell.clone().map_or_else(|| Command::Argv(args.command.clone()), Command::Shell)),
+        command: Some(command),
         ..lock
     };
 

@@ -28,6 +28,9 @@ const AT_NIGHT: &str =
 /// A prompt with its answer.
 const CONFIRMED: &str = "[y/N] y";
 
+/// How the advice to retry a job begins, if its command is in the config file.
+const PASTED_RETRY: &str = "env -u RLOCK_URL rlock run ";
+
 /// The steps of a section, in order.
 pub(crate) fn of(section: &Section) -> Result<Vec<Step>, String> {
     let mut steps = Vec::new();
@@ -81,6 +84,11 @@ pub(crate) fn console(block: &Block) -> Step {
             Some(("", command)) if command.contains("doctor") => format!("env -u RLOCK_RECOVERY_GRACE {command}"),
             Some(("", command)) if command.contains("force-release") && block.text.contains(CONFIRMED) => {
                 confirmed(command)
+            }
+            // Its ID is today's, so paste what `status` prints now.
+            Some(("", command)) if command.starts_with(PASTED_RETRY) => {
+                assert_eq!(block.text.matches(command).count(), 2, "line {}: it is not the advice", block.line);
+                format!("eval \"$(rlock status | grep -o '{PASTED_RETRY}.*')\"")
             }
             Some(("", command)) => command.to_owned(),
             Some(("web2", command)) => format!("unshare --uts sh -c {}", quoted(format!("hostname web2; {command}"))),
