@@ -114,6 +114,7 @@ complete -c rlock -n "__rlock_in_options run" -l log-max-age -d 'Remove log entr
 complete -c rlock -n "__rlock_in_options run" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
 complete -c rlock -n "__rlock_in_options run" -l skip -d 'Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0'
 complete -c rlock -n "__rlock_in_options run" -l keep-stderr -d 'If the command fails, store the last 2 KiB of its stderr, for `history`'
+complete -c rlock -n "__rlock_in_options run" -l dry-run -d 'Only say whether the command would start, and why'
 complete -c rlock -n "__rlock_in_options run" -l follow-job -d 'End the wait and the lock with the CI job, even in the background'
 complete -c rlock -n "__rlock_in_options run" -s s -l shared -d 'Share the lock with any number of other shared runs'
 complete -c rlock -n "__rlock_in_options run" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
@@ -128,6 +129,7 @@ complete -c rlock -n "__rlock_in_options run" -l die-with-parent -d 'Act as on T
 complete -c rlock -n "__rlock_in_options run" -l no-forward -d 'Do not forward signals to the command'
 complete -c rlock -n "__rlock_in_options run" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__rlock_in_options run" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
+complete -c rlock -n "__rlock_in_options run" -l json -d 'With --dry-run, print the verdict as one JSON object'
 complete -c rlock -n "__rlock_in_options run" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__rlock_in_options run" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
