@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, io};
 
+use nix::unistd::{AccessFlags, access};
 use serde::{Deserialize, Serialize};
 
 use crate::exit::{Error, ExitKind};
@@ -114,15 +115,23 @@ impl Program {
         has_windows_line_ends(&script).then_some(why)
     }
 
-    /// Fails as the start would if the command is a script whose interpreter does not exist.
+    /// Fails if the command is a shell line that begins with a program which does not exist.
+    pub(crate) fn check_line(&self) -> Result<(), Error> {
+        match self.shell_line().and_then(shell_line::leading_program) {
+            Some(name) => Self::find(vec![name.into()]).map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails as the start would if the command is a script whose interpreter cannot be run.
     pub(crate) fn check_interpreter(&self) -> Result<(), Error> {
         let script = self.path.clone();
-        let is_missing = move || {
-            let line = interpreter_line(&script).unwrap_or_default();
-            let name = line.split(|byte| b" \t".contains(byte)).find(|word| !word.is_empty());
-            name.is_some_and(|name| matches!(Path::new(OsStr::from_bytes(name)).try_exists(), Ok(false)))
+        let obstacle = move || {
+            let line = interpreter_line(&script)?;
+            let name = line.split(|byte| b" \t".contains(byte)).find(|word| !word.is_empty())?;
+            access(OsStr::from_bytes(name), AccessFlags::X_OK).err()
         };
-        if read_within(SCRIPT_TIMEOUT, is_missing) == Some(true) { Err(self.not_started(libc::ENOENT)) } else { Ok(()) }
+        read_within(SCRIPT_TIMEOUT, obstacle).flatten().map_or(Ok(()), |errno| Err(self.not_started(errno as i32)))
     }
 
     /// The error for a fork or exec that failed with `errno`.

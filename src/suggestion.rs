@@ -16,7 +16,7 @@ const ONLY_READING: [&str; 6] = ["doctor", "history", "inspect", "list", "stats"
 static STORE: RwLock<StoreChoice> = RwLock::new(StoreChoice::NONE);
 
 /// What another rlock needs to use the same store.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct StoreChoice {
     /// The store's URL, without a secret.
     pub(crate) url: Option<String>,
@@ -65,22 +65,29 @@ pub(crate) fn command_with_config(subcommand: &str, operands: &[&str]) -> String
     store.command(&format!("{subcommand}{}", config.unwrap_or_default()), operands)
 }
 
-/// Like [`command`], for a job whose host has this config `file`. It takes the place of this process's file.
-pub(crate) fn command_with_file(subcommand: &str, file: &str) -> String {
-    let mut store = STORE.read().unwrap_or_else(PoisonError::into_inner).clone();
-    store.options.retain(|(name, _)| *name != "config");
-    store.options.insert(0, ("config", file.into()));
-    store.command(subcommand, &[])
+/// The URL of this process's store, without a secret.
+pub(crate) fn url() -> Option<String> {
+    STORE.read().unwrap_or_else(PoisonError::into_inner).url.clone()
 }
 
-/// Builds a command for a job that takes its store from this config `file`. This process may have another address or
-/// login for that store, or files that the job's host lacks.
-pub(crate) fn command_on_store_of(subcommand: &str, file: &str) -> String {
-    let store = StoreChoice { options: vec![("config", file.into())], ..StoreChoice::NONE };
-    format!("env -u RLOCK_URL {}", store.command(subcommand, &[]))
+/// Builds a command for a job that has this config `file`, and perhaps a `url` of its own. It takes nothing from this
+/// process, which may have another address or login for that store, or files that the job's host lacks.
+pub(crate) fn command_of_job(subcommand: &str, url: Option<&str>, file: &str) -> String {
+    let options = vec![("config", file.into())];
+    StoreChoice { url: url.map(Into::into), options, ..StoreChoice::NONE }.command(subcommand, &[])
 }
 
 /// Like [`command`], for this user's local store.
 pub(crate) fn local_command(subcommand: &str, operands: &[&str]) -> String {
     StoreChoice { url: Some("local:".into()), ..StoreChoice::NONE }.command(subcommand, operands)
+}
+
+pub(crate) fn key_options(keys: &[&str]) -> String {
+    let one = |key: &&str| option(if key.starts_with('-') { "--key" } else { "-k" }, key);
+    keys.iter().map(one).collect::<Vec<_>>().join(" ")
+}
+
+/// An option and its value for a shell. A value with a leading dash must follow an equals sign.
+pub(crate) fn option(name: &str, value: &str) -> String {
+    format!("{name}{}{}", if value.starts_with('-') { '=' } else { ' ' }, quoted(value))
 }

@@ -11,9 +11,25 @@ const SETUP_COMMANDS: [&str; 8] = ["cd", "set", "export", "unset", "umask", "uli
 /// Shell words that begin a compound command, or otherwise name no program.
 const RESERVED: [&str; 9] = ["if", "for", "while", "until", "case", "eval", "trap", "function", "select"];
 
+/// Other words of sh and bash that need no program.
+const BUILT_IN: [&str; 14] = [
+    "alias", "builtin", "declare", "hash", "let", "local", "pushd", "read", "readonly", "shopt", "time", "type",
+    "typeset", "wait",
+];
+
 /// Returns the first program that the shell line starts, including any directory.
 pub(crate) fn program_in(line: &OsStr) -> Option<&str> {
     program(line.to_str()?)
+}
+
+/// Like [`program_in`], but only if the shell looks for that program as rlock would. It does not if the line has
+/// changed its directory or its variables before, or if the word may be built into it.
+pub(super) fn leading_program(line: &OsStr) -> Option<&str> {
+    let program = program_in(line)?;
+    let before = line.to_str()?.split_once(program)?.0;
+    let may_differ = |word: &str| word.contains('=') || ["cd", ".", "source"].contains(&word);
+    let is_settled = program.starts_with('/') || !before.split([' ', '\t', '\n', ';', '&']).any(may_differ);
+    (is_settled && !needs_shell(program) && !BUILT_IN.contains(&program)).then_some(program)
 }
 
 fn program(mut line: &str) -> Option<&str> {

@@ -4,11 +4,11 @@ use std::ffi::OsString;
 
 use super::{ParseExit, TaskArgs};
 
-/// Fails if `task` is a run whose `args` end in a bare `--`, or whose `-c` is empty.
+/// Fails if `task` is a run whose `args` end in a bare `--`, or whose `-c` is blank.
 pub(super) fn refuse(args: &[OsString], task: &TaskArgs) -> Result<(), ParseExit> {
     let TaskArgs::Run(run) = task else { return Ok(()) };
     let (what, option) = match &run.shell {
-        Some(line) if line.is_empty() => ("the line of -c is empty", "-c"),
+        Some(line) if line.as_encoded_bytes().trim_ascii().is_empty() => ("the line of -c is empty", "-c"),
         None if run.command.is_empty() && args.last().is_some_and(|word| word == "--") => {
             ("no command follows --", "--")
         }

@@ -111,8 +111,8 @@ pub enum MonitorArgs {
     /// Without options, no job of the key is overdue or failing any more. The lock, tokens, done IDs and log stay as
     /// they are. After its next run that is not skipped, a job appears in the status again.
     ///
-    /// A glob passes over the keys that have nothing to end. A PATTERN that is the exact name of a key on record means
-    /// only that key. Each change is named on stderr.
+    /// A glob passes over the keys that have nothing to end. A PATTERN that is the exact name of a key on record, or in
+    /// the config file, means only that key. Each change is named on stderr.
     ///
     /// For each failure and each overdue job, `rlock status` prints the options that end only this problem.
     #[command(after_long_help = AFTER_RETIRE)]

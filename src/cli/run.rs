@@ -11,7 +11,7 @@ use super::lock::LockArgs;
 
 /// The arguments of `run`.
 #[derive(Debug, Args)]
-#[command(after_long_help = AFTER_RUN, override_usage = "rlock run [OPTIONS] -k <KEY> [[--] <COMMAND>...]\n       rlock run [OPTIONS] -k <KEY> -c <STRING>")]
+#[command(after_long_help = AFTER_RUN, override_usage = "rlock run [OPTIONS] -k <KEY> [[--] <COMMAND>... | -c <STRING>]")]
 pub struct RunArgs {
     /// Which lock to take.
     #[command(flatten)]

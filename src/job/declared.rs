@@ -24,6 +24,12 @@ pub(crate) struct DeclaredRun {
     /// The checksum of the command line.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) args: Option<u64>,
+    /// The checksum that the job had when this release last stored it. Skips change it too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) job_args: Option<u64>,
+    /// The time zone of the run's schedule, as a POSIX rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) zone: Option<String>,
 }
 
 impl DeclaredRun {
@@ -36,6 +42,8 @@ impl DeclaredRun {
             user: run.user.clone(),
             keys: KeySet::of(run),
             args: run.args,
+            job_args: None,
+            zone: run.zone.clone(),
         })
     }
 }

@@ -238,7 +238,7 @@ mod tests {
     #[test]
     fn a_declared_run_counts_only_until_0_8_stores_another_command() {
         for (args, counts) in [(1, true), (2, false)] {
-            let stored = format!(r#"{{"args":{args},"declared":{{"declaration":{{"config":"/c"}},"args":1}}}}"#);
+            let stored = format!(r#"{{"args":{args},"declared":{{"declaration":{{"config":"/c"}},"job_args":1}}}}"#);
             assert_eq!(serde_json::from_str::<Job>(&stored).unwrap().declared().is_some(), counts);
         }
     }

@@ -29,10 +29,10 @@ pub(crate) enum Forecast {
         has_company: bool,
     },
     Wait(Hindrance),
-    /// The run would end with `code`, if that is known, without starting its command.
+    /// The run would end with `code` without starting its command.
     NotRun {
         hindrance: Hindrance,
-        code: Option<u8>,
+        code: u8,
     },
     Refusal(Error),
     /// The store has refused this login a read.
@@ -55,14 +55,12 @@ pub(crate) enum Hindrance {
     Attempt(Box<OnceRecord>),
     /// The store grants nothing for this much longer.
     Grace(Duration),
-    /// Why the store takes no writes.
-    NoWrites(String),
 }
 
 /// What a run would do.
 #[derive(Clone, Copy, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Verdict {
+enum VerdictName {
     Start,
     Wait,
     Skip,
@@ -76,12 +74,12 @@ enum Verdict {
 pub(crate) struct DryRunView {
     /// The format version.
     v: u8,
-    /// start, wait, skip if the run would exit 0 without starting its command, give_up, refused, or unknown if the
+    /// start, wait, skip if the run would exit 0 without starting its command, `give_up`, refused, or unknown if the
     /// store does not let this login read.
-    verdict: Verdict,
+    verdict: VerdictName,
     /// The reason for the verdict, as a message.
     why: String,
-    /// The exit code of a run that would skip, give up or be refused, if it is known.
+    /// The exit code of a run that would skip, give up or be refused.
     code: Option<u8>,
     /// The message of a run that would be refused, or of the store if the verdict is unknown.
     error: Option<String>,
@@ -89,7 +87,7 @@ pub(crate) struct DryRunView {
     keys: Vec<String>,
     /// The store's name, without a login.
     store: String,
-    /// What has named the store: --url, RLOCK_URL, or FILE:LINE. Null for the default.
+    /// What has named the store: --url, `RLOCK_URL`, or a file and its line. Null for the default.
     store_source: Option<String>,
     /// The settings that the run takes from the config file, as in the JSON of `doctor`.
     settings: Vec<SettingView>,
@@ -111,15 +109,16 @@ impl DryRunView {
         forecast: &Forecast,
         settings: &Settings,
         (run, origins): (&RunSettings, &Origins),
-        notes: Vec<String>,
+        mut notes: Vec<String>,
     ) -> Self {
+        notes.extend(reservations(forecast, run, settings.store.timeout));
         let (verdict, code) = match forecast {
-            Forecast::Start { .. } => (Verdict::Start, None),
-            Forecast::Wait(_) => (Verdict::Wait, None),
-            Forecast::NotRun { code: Some(0), .. } => (Verdict::Skip, Some(0)),
-            Forecast::NotRun { code, .. } => (Verdict::GiveUp, *code),
-            Forecast::Refusal(error) => (Verdict::Refused, Some(error.code.number())),
-            Forecast::Unknown(_) => (Verdict::Unknown, None),
+            Forecast::Start { .. } => (VerdictName::Start, None),
+            Forecast::Wait(_) => (VerdictName::Wait, None),
+            Forecast::NotRun { code: 0, .. } => (VerdictName::Skip, Some(0)),
+            Forecast::NotRun { code, .. } => (VerdictName::GiveUp, Some(*code)),
+            Forecast::Refusal(error) => (VerdictName::Refused, Some(error.code.number())),
+            Forecast::Unknown(_) => (VerdictName::Unknown, None),
         };
         let next = run.next_period();
         Self {
@@ -140,7 +139,7 @@ impl DryRunView {
             attempt: if let Forecast::Start { attempt, .. } = forecast { *attempt } else { None },
             next_at: next.as_ref().map(|(at_ms, _)| instant(*at_ms)),
             notes,
-            next: next.map(|(at_ms, zone)| minute_in(at_ms, Some(zone))),
+            next: next.map(|(at_ms, zone)| boundary(at_ms, zone)),
         }
     }
 
@@ -153,12 +152,12 @@ impl DryRunView {
         let with_code =
             |verdict: &str| self.code.map_or(String::from(verdict), |code| format!("{verdict} (exit code {code})"));
         let verdict = match self.verdict {
-            Verdict::Start => "would start".into(),
-            Verdict::Wait => "would wait".into(),
-            Verdict::Skip => "would skip".into(),
-            Verdict::GiveUp => with_code("would give up"),
-            Verdict::Refused => with_code("would be refused"),
-            Verdict::Unknown => "cannot tell".into(),
+            VerdictName::Start => "would start".into(),
+            VerdictName::Wait => "would wait".into(),
+            VerdictName::Skip => "would skip".into(),
+            VerdictName::GiveUp => with_code("would give up"),
+            VerdictName::Refused => with_code("would be refused"),
+            VerdictName::Unknown => "cannot tell".into(),
         };
         let source = self.store_source.as_ref().map_or("the default".into(), |source| format!("from {source}"));
 
@@ -179,15 +178,14 @@ fn why(forecast: &Forecast, run: &RunSettings) -> String {
     match forecast {
         Forecast::Start { attempt, is_nested, has_company } => {
             let lock = match (is_nested, has_company, run.keys.len()) {
-                (true, ..) => "an enclosing rlock has the lock",
+                (true, _, 1) => "an enclosing rlock has the lock",
+                (true, ..) => "an enclosing rlock has a key, and any other is free",
                 (_, true, _) => "the lock has room for another holder",
                 (.., 1) => "the key is free",
                 _ => "the keys are free",
             };
             let work = attempt.map(|attempt| format!(", and {}", open_work(run, attempt))).unwrap_or_default();
-            let delay = Some(run.jitter).filter(|most| !most.is_zero());
-            let delay = delay.map(|most| format!("; --jitter delays the start by up to {}", short(most)));
-            format!("{lock}{work}{}", delay.unwrap_or_default())
+            format!("{lock}{work}")
         }
         Forecast::Wait(hindrance @ Hindrance::Grace(_)) | Forecast::NotRun { hindrance, .. } => hindrance.text(run),
         Forecast::Wait(hindrance) => {
@@ -199,6 +197,29 @@ fn why(forecast: &Forecast, run: &RunSettings) -> String {
         Forecast::Refusal(error) => error.text.split("; ").next().unwrap_or_default().into(),
         Forecast::Unknown(_) => "the store does not let this login read the key's state".into(),
     }
+}
+
+/// What the verdict leaves out: a warning about the holder, and the timers that may change the outcome.
+fn reservations(forecast: &Forecast, run: &RunSettings, store_timeout: Duration) -> Vec<String> {
+    let mut notes = Vec::new();
+    if let Forecast::NotRun { hindrance: Hindrance::Held { held, .. }, .. } = forecast
+        && let Some(most) = run.warn_held.filter(|most| held.is_held_longer_than(*most))
+    {
+        notes.push(format!("that is longer than --warn-held {}, so the run would print a warning", short(most)));
+    }
+    if matches!(forecast, Forecast::Wait(Hindrance::Grace(left)) if *left > store_timeout) {
+        notes.push(format!(
+            "that is longer than --store-timeout {}, after which the run may exit 69",
+            short(store_timeout)
+        ));
+    }
+    if !run.jitter.is_zero() {
+        notes.push(format!(
+            "--jitter delays the run by up to {}, and the verdict may change by then",
+            short(run.jitter)
+        ));
+    }
+    notes
 }
 
 /// Says why `--once` lets this `attempt` start.
@@ -241,7 +262,6 @@ impl Hindrance {
             Self::Grace(left) => {
                 format!("the store is new or has just restarted, and grants no lock for another {}", short(*left))
             }
-            Self::NoWrites(why) => format!("the store refuses writes: {why}"),
         }
     }
 }
@@ -255,7 +275,7 @@ fn period_start(run: &RunSettings) -> Option<String> {
     let once = run.once.as_ref()?;
     let zone = &once.invocation.zone;
     let start_ms = once.period_begins_ms.or_else(|| Some(Interval::named(&once.work.id, zone)?.start_ms()))?;
-    Some(without_zone(start_ms, zone))
+    Some(without_zone(&boundary(start_ms, zone.clone())))
 }
 
 /// Names the run's ID, as in `the period from 2027-03-01 02:30`.
@@ -267,15 +287,25 @@ fn work(run: &RunSettings) -> String {
 /// Says where and when `record` was written, as in `on web1 at 02:41`. The date is left out if it is the period's.
 fn place_and_time(record: &OnceRecord, run: &RunSettings) -> String {
     let zone = run.once.as_ref().map_or(TimeZone::UTC, |once| once.invocation.zone.clone());
-    let time = without_zone(record.at_ms, &zone);
+    let in_full = minute_in(record.at_ms, Some(zone));
+    let time = without_zone(&in_full);
     let time = match (period_start(run), time.split_once(' ')) {
         (Some(start), Some((date, minute))) if start.starts_with(date) => minute.into(),
         (Some(_), _) => time,
-        (None, _) => minute_in(record.at_ms, Some(zone)),
+        (None, _) => in_full,
     };
     format!("on {} at {time}", shown(&record.host, 64))
 }
 
-fn without_zone(at_ms: u64, zone: &TimeZone) -> String {
-    minute_in(at_ms, Some(zone.clone())).split(' ').take(2).collect::<Vec<_>>().join(" ")
+/// Formats the start of a period, as in `2027-03-01 02:30 CET`, with its seconds if it has any.
+fn boundary(at_ms: u64, zone: TimeZone) -> String {
+    let time = minute_in(at_ms, Some(zone));
+    match (at_ms / 1000 % 60, time.rsplit_once(' ')) {
+        (seconds @ 1.., Some((minute, zone))) => format!("{minute}:{seconds:02} {zone}"),
+        _ => time,
+    }
+}
+
+fn without_zone(time: &str) -> String {
+    time.split(' ').take(2).collect::<Vec<_>>().join(" ")
 }

@@ -12,8 +12,8 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 use serde::Serialize;
 
+pub(super) use self::advice::options_of;
 use self::advice::{Advice, Adviser};
-pub(super) use self::advice::{key_options, options_of};
 pub(super) use self::rerun::Rerun;
 use self::rows::RowView;
 use self::texts::Texts;

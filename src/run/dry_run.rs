@@ -70,6 +70,9 @@ struct Rehearsal<'a> {
 impl Rehearsal<'_> {
     fn play(&mut self) -> Passage<Forecast> {
         let run = self.context.run;
+        if let Some(refusal) = &run.refusal {
+            return Err(refusal.without_arguments().into());
+        }
         run.report.iter().try_for_each(ReportFile::check)?;
         let program = setup::check_line(&mut self.context)?;
         let mut store = self.open()?;
@@ -169,7 +172,7 @@ impl Rehearsal<'_> {
     }
 
     fn skip_for(&mut self, record: OnceRecord) -> Forecast {
-        let code = Some(self.context.on_refused(&record).shown());
+        let code = self.context.on_refused(&record).shown();
         let is_own = self.context.members.configured().any(|member| member.claim == record.claim);
         let hindrance = if is_own { Hindrance::NewSchedule } else { Hindrance::Record(Box::new(record)) };
         Forecast::NotRun { hindrance, code }
@@ -177,6 +180,6 @@ impl Rehearsal<'_> {
 
     /// The verdict of a run that ends as if its lock were busy.
     fn busy(&self, hindrance: Hindrance) -> Forecast {
-        Forecast::NotRun { hindrance, code: Some(self.context.run.busy_code) }
+        Forecast::NotRun { hindrance, code: self.context.run.busy_code }
     }
 }

@@ -54,8 +54,10 @@ impl Audit {
     pub(crate) fn configured(&self, key: &Key) -> Configured {
         let is_named = !glob::has_wildcard(key.as_str()) && self.file.has_table(key);
         let sources = jobs::of_plain_run(&self.file, Some(key));
+        let trial = self.trial(Some(key));
         Configured {
-            refusal: self.trial(Some(key)).err(),
+            present_id: trial.as_ref().ok().and_then(|run| Some(run.once.as_ref()?.work.id.clone())),
+            refusal: trial.err(),
             ttl_refusal: run::ttl(None, &sources).err(),
             declaration: sources.command().and_then(|_| declaration::without_run(&self.file)),
             ..timetable::configured(&sources, is_named, self.started)

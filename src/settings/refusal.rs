@@ -17,6 +17,7 @@ pub(crate) struct Refusal {
     pub(crate) error: Error,
     /// What only stderr gets after the error, since it has the command's arguments or is about this host's file.
     private_end: String,
+    quotes_line: bool,
 }
 
 impl Refusal {
@@ -36,8 +37,13 @@ impl Refusal {
         self.error.code.error(format!("{}{}", self.error, self.private_end))
     }
 
+    /// The error for a dry run, which shows no argument of the command.
+    pub(crate) fn without_arguments(&self) -> Error {
+        if self.quotes_line { self.error.clone() } else { self.in_full() }
+    }
+
     fn new(cause: Cause, error: Error) -> Self {
-        Self { cause, error, private_end: String::new() }
+        Self { cause, error, private_end: String::new(), quotes_line: false }
     }
 
     /// Finds a mistake in the shell line of `run`.
@@ -46,7 +52,7 @@ impl Refusal {
         let place = sources.command().and(sources.place(table::COMMAND));
         if let Err(error) = shell_syntax::check(line) {
             let in_table = place.map(|place| format!("; for the `command` at {place}, write shell = \"bash\""));
-            return Some(Self { cause: Cause::BashSyntax, error, private_end: in_table.unwrap_or_default() });
+            return Some(Self { private_end: in_table.unwrap_or_default(), ..Self::new(Cause::BashSyntax, error) });
         }
         let line = line.to_string_lossy();
         (run.once.is_some() && pipes::has_unchecked_pipe(&line)).then(|| Self {
@@ -55,6 +61,7 @@ impl Refusal {
                 "the line has a pipe, so a failure before its last command would mark the ID as done; not run; if \
                  that is meant, pass --shell sh, and otherwise set pipefail",
             ),
+            quotes_line: place.is_none(),
             private_end: place.map_or_else(|| with_pipefail(&line), |place| with_pipefail_in_table(&place)),
         })
     }

@@ -215,13 +215,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         wait: if skip { Some(Duration::ZERO) } else { wait(args, sources)? },
         states_wait: args.wait.is_some(),
         wait_log: sources.value(table::WAIT_LOG, args.wait_log.as_ref())?,
-        busy_code: if skip && args.conflict_exit_code.is_none() {
-            ExitKind::Ok.number()
-        } else {
-            sources
-                .value(table::CONFLICT_EXIT_CODE, args.conflict_exit_code.as_ref())?
-                .unwrap_or(ExitKind::Busy.number())
-        },
+        busy_code: busy_code(args, skip, sources)?,
         label: sources.value(table::LABEL, args.label.as_ref())?,
         on_lost: OnLost::Terminate,
         signal: libc::SIGTERM,
@@ -258,6 +252,13 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         refusal: None,
         dry_run: None,
     })
+}
+
+fn busy_code(args: &LockArgs, skip: bool, sources: &Sources) -> Result<u8, Error> {
+    if skip && args.conflict_exit_code.is_none() {
+        return Ok(ExitKind::Ok.number());
+    }
+    Ok(sources.value(table::CONFLICT_EXIT_CODE, args.conflict_exit_code.as_ref())?.unwrap_or(ExitKind::Busy.number()))
 }
 
 pub(super) fn acquire(args: &AcquireArgs, json: bool, sources: &Sources) -> Result<Task, Error> {

@@ -54,7 +54,7 @@ pub enum Reason {
     TooLarge,
     /// The local store's disk is full.
     DiskFull,
-    /// The PostgreSQL role lacks a right on rlock's tables.
+    /// The login has worked, but lacks a right on a Redis command or key, or on rlock's PostgreSQL tables.
     LacksRights,
     /// The PostgreSQL database lacks rlock's tables. A restore may bring them, but otherwise it is a mistake.
     NoTables,

@@ -149,6 +149,6 @@ mod tests {
             fish.lines().any(|line| line.contains(&subcommand) && line.contains(&format!(" -l {option} ")))
         };
         assert!(is_offered("ttl", "url") && is_offered("ttl", "json") && is_offered("fence", "quiet"));
-        assert!(!is_offered("ttl", "log-entries") && !is_offered("run", "json") && !is_offered("fence", "url"));
+        assert!(!is_offered("ttl", "log-entries") && !is_offered("init", "json") && !is_offered("fence", "url"));
     }
 }

@@ -76,6 +76,9 @@ fn named_by(client: &mut RetryingClient<'_>, pattern: &str, scope: Scope) -> any
 }
 
 fn is_on_record(client: &mut RetryingClient<'_>, key: &Key, scope: Scope) -> anyhow::Result<bool> {
+    if client.audit.table_names().any(|name| glob::literal(name.as_str()).as_deref() == Some(key.as_str())) {
+        return Ok(true);
+    }
     match client.history(key, 1) {
         Ok(log) if log.exists() => Ok(true),
         Ok(_) => Ok(scope.has_keys_in_use() && client.inspect(key).is_ok_and(|status| !status.holders.is_empty())),

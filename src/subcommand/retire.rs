@@ -5,7 +5,7 @@ mod plan;
 use std::cmp;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use self::plan::Plan;
+use self::plan::RetirePlan;
 use super::client::RetryingClient;
 use super::damage::{Damage, why_damaged};
 use super::jobs;
@@ -131,8 +131,8 @@ impl Retirement<'_> {
         if !is_named && plan::is_repeated(self.target, &log, &before) {
             return Ok(());
         }
-        match Plan::new(self.target, &log, &before, self.settings.expected.contains_key(key)) {
-            Plan::End(ends) => {
+        match RetirePlan::new(self.target, &log, &before, self.settings.expected.contains_key(key)) {
+            RetirePlan::End(ends) => {
                 let new_entry = if self.target.is_whole_key() { LogEntry::retirement } else { LogEntry::dismissal };
                 let entry = new_entry(new_claim_id()?, self.metadata.clone()).with_ends(&ends);
                 if let Appended::Refused(error) = self.client.append(key, &entry)? {
@@ -141,9 +141,9 @@ impl Retirement<'_> {
                 drop(before);
                 self.unconfirmed.push_back(SentEntry { key: key.clone(), log, lock, configured });
             }
-            Plan::Nothing(why) if is_named => self.refuse(key, ExitKind::No, &why),
-            Plan::Nothing(_) => {}
-            Plan::Expected => {
+            RetirePlan::Nothing(why) if is_named => self.refuse(key, ExitKind::No, &why),
+            RetirePlan::Nothing(_) => {}
+            RetirePlan::Expected => {
                 let why = "the config file expects this job; first remove the job's table from that file";
                 self.refuse(key, ExitKind::No, why);
             }

@@ -38,7 +38,8 @@ const PARTS: [(&str, &str); 11] = [
         "$JOB",
         r#"{"at_ms":1,"timetable":2,"schedule":"day","zone":"UTC0","overdue_after_ms":3,"own_ttl":true,"cmd":"c","args":4,
             "once_per":{"rule":"UTC0 day","keys":{"listed":["k"],"size":2}},
-            "declared":{"declaration":$DECLARATION,"host":"h","user":"u","keys":{"listed":["k"],"size":2},"args":4},
+            "declared":{"declaration":$DECLARATION,"host":"h","user":"u","keys":{"listed":["k"],"size":2},"args":4,
+            "job_args":5,"zone":"UTC0"},
             "done":"d","replaced":true,
             "edits":{"lines":[{"name":"a","timetable":1,"schedule":"day","every_ms":2}],"hosts":{"h":3},
             "behind":["h",4],"lapses_ms":5},
@@ -55,7 +56,7 @@ const PARTS: [(&str, &str); 11] = [
             "owed":{"cause":"turned_away","line":{"name":"a"},"once_per":{"rule":"UTC0 day"},"next_ms":1,
             "allowance_ms":2,"noted_ms":3}}"#,
     ),
-    ("$DECLARATION", r#"{"config":"/c","own_store":true,"own_options":["shell"]}"#),
+    ("$DECLARATION", r#"{"config":"/c","url":"local:","own_options":["shell"]}"#),
     ("$DUE", r#"{"timetable":1,"period_ms":2,"next_ms":3,"next_end_ms":4,"after_ms":5,"chosen":true}"#),
     ("$HISTOGRAM", r#"{"buckets":[1,2,3,4,5,6,7,8,9],"count":1,"sum_ms":2}"#),
     (

@@ -200,7 +200,8 @@ impl TestStore for ConsulPrefix {
 
     fn writes(&self) -> String {
         let all = self.agent.call("GET", &format!("kv/{}/?recurse", self.prefix), "");
-        all.as_array().into_iter().flatten().map(|pair| format!("{} {}\n", pair["Key"], pair["ModifyIndex"])).collect()
+        let versions = all.as_array().into_iter().flatten().map(|pair| json!([pair["Key"], pair["ModifyIndex"]]));
+        versions.collect::<Value>().to_string()
     }
 
     fn hold_in_a_higher_layout(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {

@@ -30,7 +30,7 @@ fn only_a_member_of_the_metadata_allows_a_pause() {
 
 #[test]
 fn a_declaration_is_stored_whole_and_only_where_it_cuts_nothing_else() {
-    let text = r#""pid":1,"declared":{"config":"/c","own_options":["shell"],"own_store":true}"#;
+    let text = r#""pid":1,"declared":{"config":"/c","own_options":["shell"],"url":"local:"}"#;
     let owner = Owner::from_members(text);
     let members = |text: &str| serde_json::from_str::<Value>(&format!("{{{text}}}")).unwrap();
     assert_eq!(members(&owner.to_members()), members(text));

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 pub struct Declaration {
     /// The absolute path of the config file.
     pub(crate) config: String,
-    /// Whether an option or `RLOCK_URL` chose the store or its login, instead of that file.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) own_store: bool,
-    /// The names of the options on the command line that decide which work the run does, or whether it succeeds.
+    /// The store's URL without a secret, if `--url` or `RLOCK_URL` has named it instead of that file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) url: Option<String>,
+    /// The names of the options on the command line that decide the run's login, its work, or whether it succeeds.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) own_options: Vec<String>,
 }

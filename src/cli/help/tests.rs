@@ -7,7 +7,7 @@ use crate::exit;
 /// For each subcommand: a valid command line, the global options that its help shows besides `STORE`, and its exit
 /// codes.
 const SUBCOMMANDS: &[(&str, &str, &str)] = &[
-    ("run -k k true", "quiet verbose WRITING", "0 64 69 70 71 73 75 77 78 79 124 126 127"),
+    ("run -k k true", "quiet verbose json WRITING", "0 1 64 69 70 71 73 75 77 78 79 124 126 127"),
     ("hold -k k 9", "json quiet verbose WRITING", "0 64 69 70 71 73 75 77 78 79"),
     ("acquire -k k", "quiet verbose json WRITING", "0 64 69 70 71 75 77 78 79"),
     ("renew c", "json WRITING", "0 64 69 70 71 77 78 79"),

@@ -22,6 +22,8 @@ pub(crate) struct Configured {
     pub(crate) unfit_for_retry: Vec<&'static str>,
     /// The file, if the key's table has a command.
     pub(crate) declaration: Option<Declaration>,
+    /// The ID that the table's `once-per` gives a run now.
+    pub(crate) present_id: Option<String>,
     /// The config error with which a run without options would fail.
     pub(crate) refusal: Option<Error>,
     /// The error with which `run` and `hold` would reject the configured ttl, which may still suit `acquire`.

@@ -24,7 +24,7 @@ use crate::job::{DeclaredRun, JobSchedule, LogEntry, OncePer, Run, RunResult, Un
 pub(crate) struct Job {
     /// When the job's last run or skip ended, or when the job was retired.
     at_ms: u64,
-    /// The checksum of the scheduled times. This field and the next eight come from the metadata of the latest run with
+    /// The checksum of the scheduled times. This field and the next seven come from the metadata of the latest run with
     /// this name and schedule.
     #[serde(skip_serializing_if = "Option::is_none")]
     timetable: Option<u64>,
@@ -42,6 +42,7 @@ pub(crate) struct Job {
     args: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     once_per: Option<OncePer>,
+    /// The last run that has started the command, if that is in the config file.
     #[serde(skip_serializing_if = "Option::is_none")]
     declared: Option<DeclaredRun>,
     /// The ID of the last period of `--once-per` that is known to be done.
@@ -187,10 +188,10 @@ impl Job {
             self.overdue_after_ms = owner.overdue_after_ms;
         }
         self.own_ttl = owner.own_ttl;
+        self.declared = self.declared_after(run).map(|declared| DeclaredRun { job_args: owner.args, ..declared });
         self.cmd.clone_from(&owner.cmd);
         self.args = owner.args;
         self.once_per = OncePer::of(owner);
-        self.declared = DeclaredRun::of(owner);
         self.edits.on_present(run);
         self.follow_owed(run);
         if let Some(skip) = self.commands.take_lost_skip(run) {
@@ -199,6 +200,16 @@ impl Job {
         if line.is_scheduled() {
             self.follow_schedule(run);
         }
+    }
+
+    /// The run that shows where the job's command is, once `run` has ended.
+    fn declared_after(&self, run: &Run<'_>) -> Option<DeclaredRun> {
+        if !run.entry.is_skip() || self.host.is_none() {
+            return DeclaredRun::of(&run.owner);
+        }
+        // A skip may be somebody's trial of another command. It only shows that the job's host has moved its line.
+        let is_moved = self.host == run.owner.host && self.args == run.owner.args;
+        self.declared().cloned().or_else(|| DeclaredRun::of(&run.owner).filter(|_| is_moved))
     }
 
     /// Applies a manual run, which can satisfy the job's expectation but never changes it. `has_period` is whether the
@@ -338,10 +349,10 @@ impl Job {
         self.once_per.as_ref()
     }
 
-    /// The job's last run, if its command came from the config file.
+    /// The job's last run that was not skipped, if its command came from the config file.
     pub(crate) fn declared(&self) -> Option<&DeclaredRun> {
         // On Redis, 0.8.0 keeps this member when it stores a run with another command.
-        self.declared.as_ref().filter(|run| run.args == self.args)
+        self.declared.as_ref().filter(|run| run.job_args == self.args)
     }
 
     pub(crate) fn by_hand_began_ms(&self) -> Option<u64> {

@@ -73,21 +73,18 @@ impl Claimant {
         if let Some(Err(failure)) = self.adoption.map(|adoption| adoption.outcome(holds)) {
             return self.fail(failure);
         }
-        match (self.adoption, result) {
-            (Some(adoption), RenewResult::Renewed { left_ms, .. }) => {
-                // Accept a shorter ttl from the server silently: the process that acquired the adopted claim has
-                // already warned about it.
-                let ttl_ms = connection.ttl.map_or(adoption.ttl_ms, |granted| ms(granted).min(adoption.ttl_ms));
-                self.adoption = Some(Adoption { ttl_ms, ..adoption });
-                self.granted((sent, now), connection, adoption.token, left_ms);
-            }
-            _ => {
-                self.holders.set_missed_claim((result == RenewResult::Gone).then(|| self.id()));
-                self.adoption = None;
-                self.tries.reset_store_timeout(now);
-                self.requests.start_over();
-                self.events.push(ClaimEvent::NotAdopted);
-            }
+        if let (Some(adoption), RenewResult::Renewed { left_ms, .. }) = (self.adoption, result) {
+            // Accept a shorter ttl from the server silently: the process that acquired the adopted claim has
+            // already warned about it.
+            let ttl_ms = connection.ttl.map_or(adoption.ttl_ms, |granted| ms(granted).min(adoption.ttl_ms));
+            self.adoption = Some(Adoption { ttl_ms, ..adoption });
+            self.granted((sent, now), connection, adoption.token, left_ms);
+        } else {
+            self.holders.set_missed_claim((result == RenewResult::Gone).then(|| self.id()));
+            self.adoption = None;
+            self.tries.reset_store_timeout(now);
+            self.requests.start_over();
+            self.events.push(ClaimEvent::NotAdopted);
         }
     }
 }

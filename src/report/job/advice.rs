@@ -9,11 +9,11 @@ use crate::job::once::OnceRecord;
 use crate::job::once::job::{MARK, StoredId};
 use crate::job::schedule::period::{Interval, brief, is_period};
 use crate::job::{
-    Configured, Deadline, DeclaredRun, Failure, Health, History, JobSchedule, KeySet, OnceId, Owing, Problem, Remedy,
-    RetireTarget, attempts_left,
+    Cause, Configured, Deadline, DeclaredRun, Failure, Health, History, JobSchedule, KeySet, OnceId, Owing, Problem,
+    Remedy, RetireTarget, attempts_left,
 };
 use crate::report::ticked;
-use crate::suggestion;
+use crate::suggestion::{self, key_options, option};
 use crate::text::{quoted, short_ms};
 
 const REPLACES: &str = "If it succeeds, the job will not run again in that period";
@@ -78,7 +78,16 @@ impl Adviser<'_> {
             Problem::Overdue(deadline) => Some(deadline.job()),
             _ => None,
         };
-        self.health.remedies(problem).iter().map(|remedy| self.advice(&heading, job.as_ref(), remedy)).collect()
+        let mut all: Vec<_> =
+            self.health.remedies(problem).iter().map(|remedy| self.advice(&heading, job.as_ref(), remedy)).collect();
+
+        // Until its cause is gone, the same command would be refused again.
+        if matches!(problem, Problem::Failing(failure) if failure.run.cause().and_then(Cause::refusal).is_some())
+            && let Some(retry) = all.iter_mut().find(|it| it.action == AdvisedAction::Retry && it.command.is_some())
+        {
+            retry.text.insert_str(0, "Correct the mistake first. ");
+        }
+        all
     }
 
     /// The end of a heading, which names another job or schedule that may have done the work.
@@ -130,7 +139,12 @@ impl Adviser<'_> {
     /// The text and the command that start `job` as its scheduler does. `how` says what to change in its usual command.
     fn own_line(&self, job: Option<&JobSchedule>, how: &str) -> (AdvisedAction, String, Option<String>) {
         let name = job.and_then(JobSchedule::name_of_ids);
-        match self.declared(job).and_then(|run| Rerun::as_scheduled(&run, self.key, name)) {
+        let rerun = |run: DeclaredRun| match (job, &self.configured.present_id) {
+            // The first run of a cron expression would be skipped as late, and one with its ID is not.
+            (None, Some(id)) => Rerun::for_id(&run, self.key, &run.keys, &options_of(None, id)),
+            _ => Rerun::as_scheduled(&run, self.key, name),
+        };
+        match self.declared(job).and_then(rerun) {
             Some(rerun) => usual(&format!("this {}", rerun.manner()), Some(rerun.command)),
             None => usual(&format!("the job's usual rlock command{how}"), None),
         }
@@ -346,11 +360,6 @@ pub(super) fn subject(health: &Health<'_>, open: &OnceId) -> String {
     }
 }
 
-pub(crate) fn key_options(keys: &[&str]) -> String {
-    let one = |key: &&str| option(if key.starts_with('-') { "--key" } else { "-k" }, key);
-    keys.iter().map(one).collect::<Vec<_>>().join(" ")
-}
-
 /// The job's `--name`, if it has one, and `--once` with the open ID.
 pub(super) fn id_options(open: &OnceId) -> String {
     options_of(open.job.name_of_ids(), &open.id)
@@ -358,9 +367,4 @@ pub(super) fn id_options(open: &OnceId) -> String {
 
 pub(crate) fn options_of(name: Option<&str>, id: &str) -> String {
     name.map(|name| option("--name", name) + " ").unwrap_or_default() + &option("--once", id)
-}
-
-/// An option and its value for a shell. A value with a leading dash must follow an equals sign.
-pub(super) fn option(name: &str, value: &str) -> String {
-    format!("{name}{}{}", if value.starts_with('-') { '=' } else { ' ' }, quoted(value))
 }

@@ -1,9 +1,10 @@
 //! Tells an operator what a run by hand or a dismissal means for a job.
 
-use super::advice::{id_options, key_options, option, subject};
+use super::advice::{id_options, subject};
 use super::{detail, minute_in};
 use crate::job::{Caveat, Health, History, JobSchedule, attempts_left, word};
 use crate::report::ticked;
+use crate::suggestion::{key_options, option};
 
 /// Says what a run on `key` will leave as it is, and what the run lacks. The text follows the key's name.
 pub(crate) fn of_run(key: &str, health: &Health<'_>, Caveat { job, problem, open, is_backfill }: &Caveat) -> String {

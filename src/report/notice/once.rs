@@ -6,10 +6,10 @@ use crate::job::once::ambiguity::Ambiguity;
 use crate::job::once::attempt::{Objection, Rival, WallClocks};
 use crate::job::once::job::{LONGEST_NAME, StoredId};
 use crate::key::Key;
-use crate::report::job::{key_options, options_of};
+use crate::report::job::options_of;
 use crate::report::phrases::brief_id;
 use crate::store::StoreError;
-use crate::suggestion;
+use crate::suggestion::{self, key_options};
 use crate::text::{instant, short_ms, shown};
 
 /// A message about a run's `--once` ID.

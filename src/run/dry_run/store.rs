@@ -7,19 +7,18 @@ use super::Passage;
 use super::key_copy::KeyCopy;
 use crate::claim::Limit;
 use crate::clock::BootInstant;
-use crate::exit::Error;
+use crate::exit::{Error, ExitKind};
 use crate::job::once::OnceRecord;
 use crate::job::once::attempt::{OnceRequest, WallClocks};
 use crate::key::Key;
 use crate::lock::query::Answer;
 use crate::lock::traced;
 use crate::registry;
-use crate::report::dry_run::{Forecast, Hindrance};
+use crate::report::dry_run::Forecast;
 use crate::report::{self, Logger, Notice, WaitProgress};
 use crate::run::setup;
 use crate::settings::StoreSettings;
-use crate::store::StoreErrorKind::Refused;
-use crate::store::{Backend, StoreError, StoreResult, WriteFault};
+use crate::store::{Backend, Reason, StoreError, StoreResult, WriteFault};
 use crate::timing;
 
 pub(super) struct ReadOnlyStore {
@@ -46,9 +45,11 @@ impl ReadOnlyStore {
     }
 
     /// Asks the store, which has just answered a read of `key`, whether it would take any run's writes.
-    pub(super) fn check_writes(&mut self, key: &Key) -> Passage {
+    pub(super) fn check_writes(&mut self, key: &Key) -> Result<(), Error> {
+        // A run retries on a server, but takes a read-only directory for a mistake.
+        let code = if self.store.features().other_hosts { ExitKind::Unavailable } else { ExitKind::Config };
         match self.store.write_fault(Some(key), BootInstant::now() + self.settings.timeout) {
-            Some(WriteFault::Refuses(why)) => Err(Forecast::NotRun { hindrance: Hindrance::NoWrites(why), code: None }),
+            Some(WriteFault::Refuses(why)) => Err(code.error(why)),
             Some(WriteFault::CannotLog(_)) | None => Ok(()),
         }
     }
@@ -133,5 +134,8 @@ impl ReadOnlyStore {
 
 /// The verdict after an `error` that no retry will mend. A login that may not inspect a key may still take it.
 fn failure(error: StoreError) -> Forecast {
-    if error.kind == Refused { Forecast::Unknown(error.into()) } else { Forecast::Refusal(error.into()) }
+    match error.reason {
+        Some(Reason::LacksRights) => Forecast::Unknown(error.into()),
+        _ => Forecast::Refusal(error.into()),
+    }
 }

@@ -89,7 +89,9 @@ impl Player {
     /// The arguments of the command that the last call has printed in a line with this `advice`.
     fn advised_command(&self, advice: &str) -> Result<String, String> {
         let line = self.output.lines().find(|line| syntax::contains(line, advice));
-        match line.and_then(|line| line.rsplit_once(": rlock ").or(line.rsplit_once(": env -u RLOCK_URL rlock "))) {
+        match line.and_then(|line| {
+            line.rsplit_once(": rlock ").or_else(|| line.rsplit_once(": env ")?.1.split_once(" rlock "))
+        }) {
             Some((_, arguments)) => Ok(arguments.replace("COMMAND", "./by-hand.sh")),
             None => Err(format!("no such advice in:\n{}", self.output)),
         }

@@ -43,15 +43,17 @@ impl Redis {
         deadline: BootInstant,
     ) -> StoreResult<Option<OnceRecord>> {
         let hash = side_key(key, ONCE_KEY);
-        let [time, all] = self.client.read_all_of(key, [cmd("TIME"), cmd("HVALS").arg(&hash).clone()], deadline)?;
-        inspect::now(&time).into_iter().for_each(|now_ms| self.facts.note_clock(now_ms));
+        let [time, all] = self.client.read_all_of(key, &[cmd("TIME"), cmd("HVALS").arg(&hash).clone()], deadline)?;
+        if let Some(now_ms) = inspect::now(&time) {
+            self.facts.note_clock(now_ms);
+        }
         let records = readable(&all);
         if records.len() == items(&all).len() {
             return Ok(records.into_iter().find(|record| record.id == id));
         }
 
         // Only its field shows whose record is damaged.
-        match self.client.read_all_of(key, [cmd("HGET").arg(&hash).arg(id).clone()], deadline)? {
+        match self.client.read_all_of(key, &[cmd("HGET").arg(&hash).arg(id).clone()], deadline)? {
             [Value::Nil] => Ok(None),
             [stored] => self.client.parse_once(key, id, &stored).map(Some),
         }
@@ -95,7 +97,7 @@ impl Client {
     }
 
     pub(super) fn read_once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
-        let [records] = self.read_all_of(key, [cmd("HVALS").arg(side_key(key, ONCE_KEY)).clone()], deadline)?;
+        let [records] = self.read_all_of(key, &[cmd("HVALS").arg(side_key(key, ONCE_KEY)).clone()], deadline)?;
         Ok(readable(&records))
     }
 
@@ -103,7 +105,7 @@ impl Client {
     fn read_all_of<const N: usize>(
         &mut self,
         key: &Key,
-        reads: [Cmd; N],
+        reads: &[Cmd; N],
         deadline: BootInstant,
     ) -> StoreResult<[Value; N]> {
         let request = [(key, reads.to_vec())];

@@ -172,6 +172,23 @@ impl Client {
         Err(NotReplicated.error(format!("{}: {what}; check the replicas", self.name())))
     }
 
+    /// Fails if the server shows fewer replicas than `--wait-replicas` demands. Writes nothing.
+    pub(super) fn check_replicas(&mut self, deadline: BootInstant) -> StoreResult<()> {
+        let needed = self.wait_replicas() as usize;
+        if needed == 0 {
+            return Ok(());
+        }
+        let query = |connection: &mut Connection| cmd("INFO").arg("replication").query::<String>(connection);
+        let info = self.request((Purpose::Replicate, None), deadline, query).ok();
+        match info.and_then(|info| Replication::parse(&info)).map(|found| found.replicas.len()) {
+            Some(have) if have < needed => {
+                let what = format!("{have} of the {needed} replicas of --wait-replicas are online");
+                Err(NotReplicated.error(format!("{}: {what}; check the replicas", self.name())))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Queries a replica for its offset in the replication stream `replid`.
     pub(super) fn probe(mut self, replid: &str, deadline: BootInstant) -> ReplicaProbe {
         let query = |connection: &mut Connection| cmd("INFO").arg("replication").query::<String>(connection);

@@ -26,7 +26,7 @@ pub(super) fn findings(settings: &Settings, key: &Key) -> Vec<Finding> {
         let what = "the key's command would be refused";
         findings.push(Finding::problem(PROGRAM, what, "its runs exit 64", refusal.in_full().to_string()));
     }
-    if let Err(error) = find_program(&run) {
+    if let Err(error) = find_program(&run).and_then(|program| program.check_line().and(program.check_interpreter())) {
         let what = "the key's command cannot be started";
         let why = "its runs fail, unless they have another user, PATH or directory than this shell";
         findings.push(Finding::problem(PROGRAM, what, why, error.to_string()));

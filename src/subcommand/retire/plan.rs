@@ -7,7 +7,7 @@ use crate::report::job::effects;
 use crate::report::ticked;
 use crate::text::quoted;
 
-pub(super) enum Plan {
+pub(super) enum RetirePlan {
     /// Log the end of these jobs and failures.
     End(RetiredItems),
     /// There is nothing to end, for this reason. That is an error only if the key was named.
@@ -16,7 +16,7 @@ pub(super) enum Plan {
     Expected,
 }
 
-impl Plan {
+impl RetirePlan {
     /// `is_expected` says whether the key's own table in the config file expects a job.
     pub(super) fn new(target: &RetireTarget, log: &History, health: &Health<'_>, is_expected: bool) -> Self {
         let ends = health.ends(target);

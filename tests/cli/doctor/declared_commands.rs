@@ -27,9 +27,14 @@ fn the_program_or_the_shell_must_be_found_and_the_line_accepted() {
         ("command = ['no-such', 'hunter2']", "`no-such` was not found in PATH"),
         ("command = ['./table']", "it is not executable"),
         ("command = 'true hunter2'\nshell = '/no/such'", "`/no/such` does not exist"),
-        ("command = 'dump hunter2 | gzip'\nonce-per = 'day'", "set pipefail"),
+        ("command = 'no-such hunter2'", "`no-such` was not found in PATH"),
+        ("command = 'cd / && /no/such hunter2'", "`/no/such` does not exist"),
+        ("command = 'cat hunter2 | gzip'\nonce-per = 'day'", "set pipefail"),
     ] {
         assert_one(&problems(table, "true", "-k job"), part);
+    }
+    for line in ["cd /bin && ./true", "PATH=/opt/bin backup", ". /etc/profile; backup", "shopt -s nullglob; true"] {
+        assert_eq!(problems(&format!("command = '{line}'\nshell = 'bash'"), "true", "-k job"), [""; 0]);
     }
     for options in ["", "-k other", "-k job --accept program"] {
         assert_eq!(problems("command = ['no-such']", "true", options), [""; 0]);

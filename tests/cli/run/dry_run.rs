@@ -76,7 +76,7 @@ fn a_warning_that_cron_would_get_only_once_is_always_a_note() {
 #[test]
 fn a_line_that_would_be_refused_gets_the_real_message_and_code() {
     let fixture = Fixture::new();
-    for (name, text) in [("windows", "#!/bin/sh\r\ntrue\r\n"), ("orphan", "#! /bin/gone -e\n")] {
+    for (name, text) in [("windows", "#!/bin/sh\r\ntrue\r\n"), ("orphan", "#! /bin/gone -e\n"), ("odd", "#!plain\n")] {
         fixture.write(name, text);
         fs::set_permissions(fixture.path(name), fs::Permissions::from_mode(0o755)).unwrap();
     }
@@ -87,6 +87,7 @@ fn a_line_that_would_be_refused_gets_the_real_message_and_code() {
         (&["./windows"], 127),
         (&["./orphan"], 127),
         (&["./plain"], 126),
+        (&["./odd"], 126),
         (&["--report=missing/report", "true"], 73),
         (&["--report=.", "true"], 73),
         (&["--report=fd:9", "true"], 73),
@@ -104,6 +105,34 @@ fn a_line_that_would_be_refused_gets_the_real_message_and_code() {
 fn the_refusal_of_a_shell_line_does_not_repeat_the_line() {
     let dry = rehearse(&Fixture::new(), &["--once=a", "-c", "cat hunter2 | wc"]).code(64);
     assert!(dry.stderr.contains("the line has a pipe") && !format!("{dry:?}").contains("hunter2"), "{dry:?}");
+}
+
+#[test]
+fn the_refusal_of_a_declared_command_is_the_runs_in_full() {
+    let fixture = Fixture::new();
+    for line in ["cat hunter2 | wc", "true &> hunter2"] {
+        fixture.write("config", format!("[keys.job]\ncommand = '{line}'\nonce-per = 'day'\n"));
+        let real = fixture.run("job", &["--config=config"]).done().code(64).stderr;
+        assert_eq!(rehearse(&fixture, &["--config=config"]).code(64).stderr, real);
+    }
+}
+
+#[test]
+fn a_delay_and_a_lock_that_is_held_too_long_are_notes() {
+    let fixture = Fixture::new();
+    let _holder = fixture.holder_until_go(&[]);
+    let dry = rehearse(&fixture, &["-n", "--jitter=10s", "true"]).code(1).stdout;
+    assert!(dry.contains("\n  note   --jitter delays the run by up to 10s"), "{dry}");
+
+    std::thread::sleep(std::time::Duration::from_millis(1100));
+    let dry = rehearse(&fixture, &["--skip", "--warn-held=1s", "true"]).code(1).stdout;
+    assert!(dry.starts_with("would skip: ") && dry.contains("that is longer than --warn-held 1s"), "{dry}");
+}
+
+#[test]
+fn a_period_that_begins_within_a_minute_is_named_to_the_second() {
+    let dry = rehearse(&Fixture::new(), &["--once-per=30s", "true"]).code(0).stdout;
+    assert!(dry.contains(":30 is not done") || dry.ends_with(":30 UTC\n"), "{dry}");
 }
 
 #[test]

@@ -74,8 +74,9 @@ fn postgres_shows_its_grace_and_its_missing_tables() {
     let url = fixture.url();
     run_at(&fixture, &url, "true").is(0, "");
     fixture.store.crash_and_restart();
-    let dry = run_at(&fixture, &url, "--recovery-grace=1h --dry-run true").code(1).stdout;
+    let dry = run_at(&fixture, &url, "--recovery-grace=1h --store-timeout=2s --dry-run true").code(1).stdout;
     assert!(dry.starts_with("would wait: the store is new or has just restarted"), "{dry}");
+    assert!(dry.contains("\n  note   that is longer than --store-timeout 2s"), "{dry}");
     let real = run_at(&fixture, &url, "--recovery-grace=1h --store-timeout=2s true").code(69);
     assert!(real.stderr.contains("reclaim their locks"), "{real:?}");
 
@@ -155,12 +156,25 @@ fn a_replica_and_a_server_that_is_down_would_start_nothing() {
     let mut fixture = Fixture::<Redis>::single();
     let url = fixture.url();
     fixture.server().query::<()>(&["REPLICAOF", "127.0.0.1", &kit::free_port().to_string()]);
-    let dry = run_at(&fixture, &url, "--dry-run true").code(1).stdout;
-    assert!(dry.starts_with("would give up: the store refuses writes: ") && dry.contains("is a replica"), "{dry}");
+    let dry = run_at(&fixture, &url, "--dry-run true").code(69).stdout;
+    assert!(dry.starts_with("would be refused (exit code 69): ") && dry.contains("is a replica"), "{dry}");
+    run_at(&fixture, &url, "--store-timeout=1s true").code(69);
 
     fixture.stop();
     let dry = run_at(&fixture, &url, "--store-timeout=1s --dry-run true").code(69);
     assert!(dry.stdout.starts_with("would be refused (exit code 69): ") && dry.stderr.contains("not run"), "{dry:?}");
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn missing_replicas_and_a_wrong_password_are_refused_as_in_a_run() {
+    let fixture = Fixture::<Redis>::single();
+    let stranger = fixture.url().replace("//", "//nobody:wrong@");
+    for (url, options, code) in [(fixture.url(), "--wait-replicas=1", 69), (stranger, "-n", 77)] {
+        let dry = run_at(&fixture, &url, &format!("{options} --dry-run true")).code(code).stdout;
+        assert!(dry.starts_with(&format!("would be refused (exit code {code}): ")), "{dry}");
+        run_at(&fixture, &url, &format!("{options} --store-timeout=1s true")).code(code);
+    }
 }
 
 #[test]

@@ -90,3 +90,24 @@ fn a_suggestion_names_the_key_in_every_shell() {
         }
     }
 }
+
+#[test]
+#[ignore = "needs Redis"]
+fn the_retry_of_a_declared_job_has_the_jobs_login_and_not_the_monitors() {
+    let fixture = kit::Fixture::<kit::Redis>::single();
+    fixture.server().query::<()>(&["ACL", "SETUSER", "runner", "on", ">hunter2", "~*", "+@all"]);
+    let of_job = fixture.url().replace("//", "//runner:hunter2@");
+    fixture.write("config", "[keys.good]\ncommand = ['cat', 'input']\nonce-per = '200d'");
+    fixture.run("good", &["--config=config"]).env("RLOCK_URL", &of_job).done().code(1);
+
+    fixture.secret("password", "pw");
+    let of_monitor = super::unwritable::monitor(fixture.server(), "monitor", "").replace(":pw@", "@");
+    let status = fixture.rlock(["status", "--json", "--password-file=password"]).env("RLOCK_URL", of_monitor).done();
+    assert!(!status.stdout.contains("hunter2"), "{status:?}");
+    let advice = &status.json()[0]["advice"][0];
+    assert!(advice["text"].as_str().unwrap().contains("with the job's usual RLOCK_URL"), "{advice}");
+
+    fixture.write("input", "done\n");
+    let retry = kit::pasted(advice["command"].as_str().unwrap());
+    fixture.rlock(&retry[1..]).env("RLOCK_URL", &of_job).done().is(0, "done\n");
+}

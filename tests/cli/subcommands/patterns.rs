@@ -136,6 +136,15 @@ fn the_exact_name_of_a_key_on_record_means_only_that_key() {
 }
 
 #[test]
+fn the_exact_name_of_a_key_in_the_config_file_means_only_that_key() {
+    let fixture = Fixture::new();
+    fixture.secret("config", "[keys.'job\\[1]']\nttl = '1m'\n");
+    run_on(&fixture, &["job1"], "false");
+    says(&fixture, "retire --config config 'job[1]'", 1, &["`job[1]` is not retired: no run is on record"]);
+    assert_eq!(states(&fixture), "job1=failing");
+}
+
+#[test]
 fn pasted_advice_reaches_only_its_key_even_if_that_is_gone() {
     for (key, other) in ODD_KEYS {
         let [fixture, without_key] = [(); 2].map(|()| Fixture::new());

@@ -88,7 +88,7 @@ pub(crate) fn console(block: &Block) -> Step {
             // Its ID is today's, so paste what `status` prints now.
             Some(("", command)) if command.starts_with(PASTED_RETRY) => {
                 assert_eq!(block.text.matches(command).count(), 2, "line {}: it is not the advice", block.line);
-                format!("eval \"$(rlock status | grep -o '{PASTED_RETRY}.*')\"")
+                format!("eval \"$(rlock status 2>&1 | grep -o '{PASTED_RETRY}.*')\"")
             }
             Some(("", command)) => command.to_owned(),
             Some(("web2", command)) => format!("unshare --uts sh -c {}", quoted(format!("hostname web2; {command}"))),

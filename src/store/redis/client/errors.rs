@@ -204,6 +204,10 @@ impl Context<'_> {
             }
             _ => format!("grant it with: {}", rights::rule(user, self.key, self.purpose)),
         };
+        let denied = || match self.ambiguous_user() {
+            Some(_) => refused("denies permission to the URL's user", &grant("USER")),
+            None => refused(&format!("denies permission to user {user}"), &grant(user)),
+        };
         match class {
             ErrorClass::Reconnect if code == "MOVED" => {
                 Unavailable.error(format!("{url} is a cluster node, and redirects: {message}"))
@@ -215,12 +219,8 @@ impl Context<'_> {
             ErrorClass::Retry | ErrorClass::Reconnect => {
                 Unavailable.error(format!("{url} is temporarily unavailable: {message}"))
             }
-            ErrorClass::NoPermission | ErrorClass::DatabaseDenied if self.ambiguous_user().is_some() => {
-                refused("denies permission to the URL's user", &grant("USER"))
-            }
-            ErrorClass::NoPermission | ErrorClass::DatabaseDenied => {
-                refused(&format!("denies permission to user {user}"), &grant(user))
-            }
+            ErrorClass::NoPermission => denied().because(Reason::LacksRights),
+            ErrorClass::DatabaseDenied => denied(),
             // NOAUTH after a successful login means that an auth token has expired.
             ErrorClass::NoLogin if self.password.is_some() && self.purpose != Purpose::Login => {
                 Unavailable.error(format!("{url} wants a new login: {message}"))

@@ -4,7 +4,7 @@ use std::mem;
 use std::time::Duration;
 
 use super::{Router, Trust};
-use crate::claim::{ClaimId, Op};
+use crate::claim::{ClaimId, Limit, Op};
 use crate::clock::{self, BootInstant};
 use crate::job::once::OnceRecord;
 use crate::job::{History, LogEntry, Totals};
@@ -115,6 +115,10 @@ impl Locking for Router {
 
     fn write_fault(&mut self, key: Option<&Key>, deadline: BootInstant) -> Option<WriteFault> {
         self.refusal_of_writes(key, deadline).map(WriteFault::Refuses)
+    }
+
+    fn check_acquire(&mut self, key: &Key, _: Limit, deadline: BootInstant) -> StoreResult<()> {
+        self.route(key, deadline, |node| Ok(node.client.check_replicas(deadline)))?
     }
 
     fn take_warning(&mut self) -> Option<String> {

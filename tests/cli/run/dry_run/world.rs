@@ -38,7 +38,7 @@ impl<'a> World<'a> {
     /// Draws the past runs and the present holders of case `number`.
     pub(super) fn new(fixture: &'a Fixture, number: u64) -> Self {
         let mut random = Random::of(&[kit::seed(), number]);
-        let keys = ["a", "b"][..1 + usize::from(random.one_in(5))].iter().map(|end| format!("job:{number}{end}"));
+        let keys = ["a", "b"][..=usize::from(random.one_in(5))].iter().map(|end| format!("job:{number}{end}"));
         // The cases take turns at being about a crowd, IDs, builds, and all of these.
         let [id_chance, build_chance, holder_chance] =
             [[0, 0, 100], [100, 0, 0], [30, 100, 40], [70, 20, 60]][usize::try_from(number % 4).unwrap()];

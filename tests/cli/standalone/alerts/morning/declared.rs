@@ -8,6 +8,7 @@ on_both_stores!(
     the_advice_of_a_monitor_without_the_table_is_pasted_as_it_stands,
     a_closed_period_runs_once_and_a_job_without_an_id_runs_too,
     a_command_that_moves_into_the_file_keeps_its_checksums,
+    a_retry_in_another_time_zone_leaves_the_schedule_where_it_was,
 );
 
 /// Writes the file of the job's host, which the monitor does not read. Returns the crontab line.
@@ -97,4 +98,13 @@ fn a_command_that_moves_into_the_file_keeps_its_checksums(new: fn() -> Site) {
         }
         assert_eq!(site.runs(), 1);
     }
+}
+
+fn a_retry_in_another_time_zone_leaves_the_schedule_where_it_was(new: fn() -> Site) {
+    let site = new();
+    let line = declare(&site, true, "expect = '30 2 * * *'\noverdue-after = '1h'");
+    site.at("03-03 02:30").enter(&line).is(0, "");
+    let missed = retry(site.at("03-04 08:30"), "overdue");
+    site.enter(&format!("export TZ=JST-9; {missed}")).is(0, "");
+    site.at("03-04 23:00").is("ok");
 }
