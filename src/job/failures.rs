@@ -205,7 +205,8 @@ impl<'a> Success<'a> {
     }
 }
 
-/// Whether both runs are of one job, and have taken its command from one table on one host. That may have been corrected meanwhile.
+/// Whether both runs are of one job, and have taken its command from one table on one host. The command may
+/// have been corrected meanwhile.
 fn has_same_table(one: &Owner, other: &Owner) -> bool {
     let has_same_file = one.declared.as_ref().zip(other.declared.as_ref()).is_some_and(|(a, b)| a.config == b.config);
     has_same_file && one.host == other.host && one.set == other.set && one.once_name == other.once_name

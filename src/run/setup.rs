@@ -249,8 +249,8 @@ pub(super) fn create_members(
     Ok((stores, keep))
 }
 
-/// Whether `member` joins the queue of `--local-first`. A run that adopts a claim skips it, since its runs may be waiting
-/// for that very claim. So does a run that may deadlock, since only the server's list of holders reveals that.
+/// Whether `member` joins the queue of `--local-first`. A run that adopts a claim skips it, since its runs may be
+/// waiting for that very claim. So does a run that may deadlock, since only the server's list of holders reveals that.
 pub(super) fn queues_locally(context: &RunContext<'_>, member: &Member) -> bool {
     context.run.local_first && member.outer.is_none() && !context.enclosing.may_deadlock(&member.key)
 }

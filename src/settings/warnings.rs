@@ -86,7 +86,7 @@ fn about_variables(given: &[String], takes_lock: bool) -> Vec<String> {
         let is_ignored = takes_lock || setting.scope() == SettingScope::Top;
         let is_read =
             [table::URL.name(), table::RECOVERY_GRACE.name(), table::FOLLOW_JOB.name()].contains(&option.as_str());
-        // Never warn of RLOCK_NAME or RLOCK_COMMAND: scripts may have their own, and a new warning would cause cron mail.
+        // Never warn of RLOCK_NAME or RLOCK_COMMAND: scripts may have their own, and a warning would cause cron mail.
         let is_callers = [table::NAME.name(), table::COMMAND.name()].contains(&option.as_str())
             || given.iter().any(|name| name == setting.name());
         (is_ignored && !is_read && !is_callers)
