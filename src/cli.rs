@@ -468,8 +468,6 @@ mod tests {
             ("frobnicate", "unrecognized subcommand 'frobnicate'", ""),
             ("run -- x", "the following required arguments were not provided: --key <KEY>", "run "),
             ("run -k k --", "no command follows --", "run "),
-            ("run -k k --command=", "the line of -c is empty", "run "),
-            ("run -k k --command=\t", "the line of -c is empty", "run "),
             ("run -k -- x", "a value is required for '--key <KEY>'", "run "),
             ("run -k", "a value is required for '--key <KEY>'", "run "),
             ("run -w -1 --bogus x", "unexpected argument '--bogus'", "run "),

@@ -42,8 +42,8 @@ pub struct Report {
     /// What the run counts as, as in `rlock history --json`.
     pub result: Option<RunVerdict>,
     /// What the outcome and the code leave unsaid: `timed_out`, `no_attempts_left`, `superseded`, `stopped` or
-    /// `new_schedule`. For a refused run: `unusable_name`, `bash_syntax`, `unchecked_pipe`, `unnamed_job` or
-    /// `wrong_clock`.
+    /// `new_schedule`. For a refused run: `unusable_name`, `empty_line`, `bash_syntax`, `unchecked_pipe`, `unnamed_job`
+    /// or `wrong_clock`.
     pub cause: Option<Cause>,
     /// With --once, which start of the ID this was, from 1.
     pub attempt: Option<u32>,

@@ -48,7 +48,16 @@ impl Refusal {
 
     /// Finds a mistake in the shell line of `run`.
     pub(super) fn of_line(run: &RunSettings, sources: &Sources) -> Option<Self> {
-        let (Some(Command::Shell(line)), None) = (&run.command, &run.shell) else { return None };
+        let Some(Command::Shell(line)) = &run.command else { return None };
+        if line.as_encoded_bytes().trim_ascii().is_empty() {
+            let why = "the line of -c is empty, perhaps because a variable is unset; not run; give the command, or \
+                       omit -c to run the `command` of the config file";
+            return Some(Self::new(Cause::EmptyLine, ExitKind::Usage.error(why)));
+        }
+        if run.shell.is_some() {
+            return None;
+        }
+
         let place = sources.command().and(sources.place(table::COMMAND));
         if let Err(error) = shell_syntax::check(line) {
             let in_table = place.map(|place| format!("; for the `command` at {place}, write shell = \"bash\""));

@@ -97,6 +97,8 @@ pub enum Cause {
     NewSchedule,
     /// The run was refused for a placeholder, a stray character or an empty part in its key, ID, name or store's path.
     UnusableName,
+    /// The run was refused because its `-c` is empty.
+    EmptyLine,
     /// The run was refused because /bin/sh would misread its line.
     BashSyntax,
     /// The run was refused because a pipe could hide a failure from `--once`.
@@ -119,6 +121,7 @@ impl Cause {
             Self::UnusableName => {
                 "its key, ID, name or store has an unexpanded or empty variable, or a stray character"
             }
+            Self::EmptyLine => "its line of -c is empty",
             Self::BashSyntax => "its line needs --shell bash",
             Self::UncheckedPipe => "its line has a pipe without pipefail",
             Self::UnnamedJob => "another command has taken its ID, so it needs a --name",

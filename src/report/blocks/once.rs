@@ -50,7 +50,9 @@ impl Blocks<'_> {
         let others = records.len() - 1;
         let listed = if others > 0 { " (listed with -v)" } else { "" };
         let ids = brief_id(StoredId::parse(&last.id)) + &and_more(others) + listed;
-        let (kind, what, (note, command)) = if last.done {
+        let (kind, what, (note, command)) = if last.is_closed() {
+            (BlockKind::Done, "--once-per in a period that a new schedule has skipped", self.repeat(last))
+        } else if last.done {
             (BlockKind::Done, "--once with an ID that is done", self.repeat(last))
         } else {
             (BlockKind::Attempts, "--attempts, which an ID without a success has used up", self.retry(last))
@@ -64,7 +66,8 @@ impl Blocks<'_> {
         let stored = StoredId::parse(&record.id);
         let other_keys = if record.job.as_ref().is_some_and(|job| job.key_count > 1) { "--key=OTHER... " } else { "" };
         let name = stored.name.map(|name| format!(" --name={}", quoted(name))).unwrap_or_default();
-        let text = format!("the bypass repeats finished work (for a missed run, see: {})", self.status_command());
+        let effect = if record.is_closed() { "catches that period up" } else { "repeats finished work" };
+        let text = format!("the bypass {effect} (for a missed run, see: {})", self.status_command());
         let declared = job::health(self.log, None, self.configured).declared_by(record);
         let options = job::options_of(stored.name, stored.id) + " --again";
         if let Some(rerun) = declared.and_then(|run| Rerun::for_id(&run, self.key, &run.keys, &options)) {

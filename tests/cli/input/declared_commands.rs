@@ -46,6 +46,16 @@ fn the_command_line_replaces_it_but_an_empty_one_does_not_fall_back() {
 }
 
 #[test]
+fn an_empty_shell_line_is_a_failure_that_status_shows() {
+    for line in ["run -k job -c ", "run -k job --shell bash -c \t"] {
+        let fixture = declared("['true']");
+        rlock(&fixture, line).assert_only_message(64, "the line of -c is empty");
+        let status = rlock(&fixture, "status").code(1).stdout;
+        assert!(status.contains("failing") && status.contains("its line of -c is empty"), "{status}");
+    }
+}
+
+#[test]
 fn a_nested_run_on_the_same_key_does_not_start_it_again() {
     for options in ["", "--no-reenter", "-k other"] {
         let fixture = declared(&format!("'echo ran >> runs; [ $(wc -l < runs) = 1 ] && rlock run -k job {options}'"));
