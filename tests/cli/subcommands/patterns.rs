@@ -159,9 +159,9 @@ fn pasted_advice_reaches_only_its_key_even_if_that_is_gone() {
         fixture.through("sh", &["-c", &line]).done().assert_message(0, &[&format!("`{key}`: dismissed")]);
         assert!(states(&fixture).contains(&format!("{other}=failing")));
 
-        let elsewhere = line.split(' ').filter(|word| *word != "--url" && !word.contains(':'));
-        let elsewhere = elsewhere.collect::<Vec<_>>().join(" ");
-        without_key.through("sh", &["-c", &elsewhere]).done().assert_message(1, &[&format!("`{key}` is not")]);
+        let words = kit::pasted(command.split_once("rlock ").unwrap().1);
+        let elsewhere = words.into_iter().filter(|word| word != "--url" && !word.contains(':'));
+        without_key.rlock(elsewhere).done().assert_message(1, &[&format!("`{key}` is not")]);
     }
 }
 
