@@ -345,5 +345,5 @@ fn an_expected_job_is_remembered_until_long_after_it_is_overdue() {
         let names: Vec<String> = redis::cmd("KEYS").arg("job:rlock1:log-totals*").query(&mut connection).unwrap();
         redis::cmd("TTL").arg(&names[0]).query::<u64>(&mut connection).unwrap().div_ceil(86_400)
     };
-    assert_eq!(["run -k job --expect 90d true", "run -k job true", "retire job"].map(days_kept), [490, 490, 45]);
+    assert_eq!(["run -k job --expect 90d true", "run -k job true", "retire -q job"].map(days_kept), [490, 490, 45]);
 }
