@@ -104,6 +104,15 @@ impl Problem<'_> {
             Self::Missing => JobState::Missing,
         }
     }
+
+    /// The job that is failing or overdue; `None` for the other problems.
+    pub(crate) fn job(&self) -> Option<JobSchedule> {
+        match self {
+            Self::Failing(failure) => Some(failure.line.clone()),
+            Self::Overdue(deadline) => Some(deadline.job()),
+            _ => None,
+        }
+    }
 }
 
 /// The log, holders and configuration of one key, from which its health is decided.

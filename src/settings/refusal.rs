@@ -17,6 +17,7 @@ pub(crate) struct Refusal {
     pub(crate) error: Error,
     /// What only stderr gets after the error, since it has the command's arguments or is about this host's file.
     private_end: String,
+    /// Whether `private_end` has the arguments.
     quotes_line: bool,
 }
 
@@ -50,8 +51,7 @@ impl Refusal {
     pub(super) fn of_line(run: &RunSettings, sources: &Sources) -> Option<Self> {
         let Some(Command::Shell(line)) = &run.command else { return None };
         if line.as_encoded_bytes().trim_ascii().is_empty() {
-            let why = "the line of -c is empty, perhaps because a variable is unset; not run; give the command, or \
-                       omit -c to run the `command` of the config file";
+            let why = "the line of -c is empty; not run; set its variable, or give a command";
             return Some(Self::new(Cause::EmptyLine, ExitKind::Usage.error(why)));
         }
         if run.shell.is_some() {

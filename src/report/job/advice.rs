@@ -73,11 +73,7 @@ impl Adviser<'_> {
             _ => detail::short_cause(problem, self.log),
         };
         let heading = heading + &self.on_relative(problem).unwrap_or_default();
-        let job = match problem {
-            Problem::Failing(failure) => Some(failure.line.clone()),
-            Problem::Overdue(deadline) => Some(deadline.job()),
-            _ => None,
-        };
+        let job = problem.job();
         let mut all: Vec<_> =
             self.health.remedies(problem).iter().map(|remedy| self.advice(&heading, job.as_ref(), remedy)).collect();
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::job::{Health, History, JobSchedule, JobState, Problem, RetireTarget, RetiredItems, host_of};
+use crate::job::{Health, History, JobSchedule, JobState, RetireTarget, RetiredItems, host_of};
 use crate::report::job::effects;
 use crate::report::ticked;
 use crate::text::quoted;
@@ -81,12 +81,7 @@ fn host_in_words(host: &str) -> String {
 /// The jobs that are failing or overdue.
 fn troubled(health: &Health<'_>) -> Vec<JobSchedule> {
     let separate = health.problems().into_iter().filter(|problem| !health.is_implied(problem));
-    let job = |problem| match problem {
-        Problem::Failing(failure) => Some(failure.line.clone()),
-        Problem::Overdue(deadline) => Some(deadline.job()),
-        _ => None,
-    };
-    let mut jobs: Vec<_> = separate.filter_map(job).collect();
+    let mut jobs: Vec<_> = separate.filter_map(|problem| problem.job()).collect();
     jobs.dedup();
     jobs
 }

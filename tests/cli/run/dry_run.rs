@@ -6,7 +6,7 @@ mod world;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
-use kit::Done;
+use kit::{Done, until};
 use serde_json::json;
 
 use super::Fixture;
@@ -124,9 +124,10 @@ fn a_delay_and_a_lock_that_is_held_too_long_are_notes() {
     let dry = rehearse(&fixture, &["-n", "--jitter=10s", "true"]).code(1).stdout;
     assert!(dry.contains("\n  note   --jitter delays the run by up to 10s"), "{dry}");
 
-    std::thread::sleep(std::time::Duration::from_millis(1100));
-    let dry = rehearse(&fixture, &["--skip", "--warn-held=1s", "true"]).code(1).stdout;
-    assert!(dry.starts_with("would skip: ") && dry.contains("that is longer than --warn-held 1s"), "{dry}");
+    let skip = |option| rehearse(&fixture, &["--skip", option, "true"]).code(1).stdout;
+    until("the holder is older than --warn-held", || skip("--warn-held=1s").contains("longer than --warn-held 1s"));
+    let dry = skip("--warn-held=1h");
+    assert!(dry.starts_with("would skip: ") && !dry.contains("  note "), "{dry}");
 }
 
 #[test]
