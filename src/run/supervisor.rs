@@ -544,6 +544,8 @@ impl Supervisor {
                 if !self.is_lost() {
                     self.exit = ExitKind::Software.exit();
                 }
+                // Spare no daemon: it may belong to a nested run, which dies before it can stop it.
+                self.background = None;
                 self.kill(now);
             }
             Stage::Acquiring | Stage::Deferred | Stage::Late { .. } => self.give_up(ExitKind::Software.exit()),

@@ -63,6 +63,20 @@ fn so_does_the_death_of_the_keeper() {
     assert_spared(&orphan);
 }
 
+#[test]
+fn it_does_not_spare_the_daemon_of_a_nested_run_in_the_background() {
+    let fixture = Fixture::new();
+    fixture.fifo("go");
+    fixture.write("inner", "setsid sh -c 'echo $$ > daemon; exec sleep 100' > /dev/null 2>&1 & read x < go");
+    let run = fixture.through("sh", &["-c", r#"exec "$R" run -k job -c '"$R" run -k job sh inner &'"#]).start();
+    let daemon = fixture.written("daemon");
+    // rlock says that it waits for background work.
+    run.await_message();
+    send(&run.keeper(), Signal::SIGKILL);
+    run.done().code(70);
+    assert!(!is_alive(&daemon), "it has outlived the lock");
+}
+
 fn has_pending_signals(pid: &str) -> bool {
     !std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap().contains("ShdPnd:\t0000000000000000")
 }
