@@ -4,6 +4,7 @@
 //! itself. On a key that is frozen already, it joins the claim of the other freezes. So there is no gap, and the
 //! maintenance under that claim goes on.
 
+mod agenda;
 mod asking;
 mod waiting;
 
@@ -96,6 +97,8 @@ pub(super) struct MaintenanceWindow<'a, 'b> {
     owner: Owner,
     metadata: String,
     keys: Vec<WindowKey>,
+    /// The places in `keys` of those whose stage is `Queued`.
+    queued: BTreeSet<usize>,
     began: BootInstant,
     /// From when `--wait` counts. A grace moves this.
     wait_began: BootInstant,
@@ -134,8 +137,8 @@ impl<'a, 'b> MaintenanceWindow<'a, 'b> {
             })
         };
         let keys = keys.into_iter().map(wanted).collect::<Result<_, Error>>()?;
-        let (pace, told) = Default::default();
-        Ok(Self { client, settings, owner, metadata, keys, began, wait_began: began, pace, told })
+        let (queued, pace, told) = Default::default();
+        Ok(Self { client, settings, owner, metadata, keys, queued, began, wait_began: began, pace, told })
     }
 
     pub(super) fn client(&self) -> &RetryingClient<'b> {
@@ -202,16 +205,24 @@ impl<'a, 'b> MaintenanceWindow<'a, 'b> {
         let (id, sent) = (held.id, BootInstant::now());
         let Some(amended) = self.amend(at, id, status, &FreezeChange::Update(freeze))? else { return self.lose(at) };
 
+        let was_complete = matches!(self.keys[at].stage, KeyStage::Complete(_));
+        self.set_stage(at, if is_waiting { KeyStage::Held } else { KeyStage::Complete(Box::new(amended.clone())) });
         let key = &mut self.keys[at];
-        let was_complete = matches!(key.stage, KeyStage::Complete(_));
         key.ends = sent + left;
-        key.stage = if is_waiting { KeyStage::Held } else { KeyStage::Complete(Box::new(amended.clone())) };
         if !is_waiting {
             notes::note_start(self.client, &key.key, &amended, &self.metadata)?;
         } else if was_complete {
             notes::note_end(self.client, &key.key, &amended, &self.metadata)?;
         }
         Ok(())
+    }
+
+    fn set_stage(&mut self, at: usize, stage: KeyStage) {
+        match stage {
+            KeyStage::Queued(_) => self.queued.insert(at),
+            _ => self.queued.remove(&at),
+        };
+        self.keys[at].stage = stage;
     }
 
     /// The holder that has listed the freeze of a key, unless it has ended or was revoked.
@@ -256,9 +267,9 @@ impl<'a, 'b> MaintenanceWindow<'a, 'b> {
         let key = &mut self.keys[at];
         key.claim_id = std::mem::replace(&mut key.freeze_id, new_claim_id()?);
         key.listed_in = None;
-        key.stage = KeyStage::Wanted;
         key.due = BootInstant::now() + pause;
         key.contested_since = None;
+        self.set_stage(at, KeyStage::Wanted);
         Ok(())
     }
 

@@ -37,8 +37,8 @@ impl MaintenanceWindow<'_, '_> {
                 key.listed_in = Some(mem::replace(&mut key.claim_id, new_claim_id()?));
                 key.has_asked = false;
                 key.has_other_maker = false;
-                key.stage = KeyStage::Held;
                 key.ends = sent + Duration::from_millis(left_ms);
+                self.set_stage(at, KeyStage::Held);
                 Ok(())
             }
             OpResult::Acquire(
@@ -116,7 +116,7 @@ impl MaintenanceWindow<'_, '_> {
         let strictest = status.holders.iter().map(|held| held.limit).fold(Limit::SHARED, Limit::stricter);
         let mut waiters = status.queue.clone();
         waiters.retain(|waiter| strictest.stricter(waiter.limit).allows(status.holders.len() + 1));
-        self.keys[at].stage = KeyStage::Queued(Box::new(status));
+        self.set_stage(at, KeyStage::Queued(Box::new(status)));
         let Some(kinship) = self.need_of(at, &waiters, false) else { return Ok(()) };
         self.leave_queue(at)?;
         self.ask_again_later(at, kinship)
@@ -131,7 +131,7 @@ impl MaintenanceWindow<'_, '_> {
         self.keys[at].has_other_maker = true;
         self.keys[at].ends = BootInstant::now() + lease;
         let has_joined = self.amend(at, id, status.clone(), &change)?.is_some();
-        self.keys[at].stage = if has_joined { KeyStage::Held } else { KeyStage::Queued(Box::new(status)) };
+        self.set_stage(at, if has_joined { KeyStage::Held } else { KeyStage::Queued(Box::new(status)) });
         Ok(())
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::agenda::Agenda;
 use super::{KeyStage, MaintenanceWindow, WindowKey};
 use crate::claim::Entry;
 use crate::claim::freeze::{FreezeChange, FreezeList};
@@ -17,26 +18,29 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 impl MaintenanceWindow<'_, '_> {
     /// Returns once every key is frozen. Fails with 75 when `--wait` has run out.
     pub(super) fn take_all(&mut self) -> anyhow::Result<()> {
-        while let Some(lacking) = self.next_due(false) {
+        let mut agenda = Agenda::of(&self.keys);
+        while let Some(lacking) = agenda.next_lacking() {
             self.check_wait(lacking)?;
             // Serve both kinds in turn, so that many frozen keys do not delay the confirmation of a grant.
-            let frozen = self.next_due(true);
+            let frozen = agenda.next_frozen();
             let due = frozen.into_iter().map(|at| self.keys[at].due).fold(self.keys[lacking].due, BootInstant::min);
             self.client.sleep(due.left())?;
             if let Some(at) = frozen.filter(|at| self.keys[*at].due.left().is_zero()) {
-                self.look_after(at)?;
+                self.serve(&mut agenda, at)?;
             }
             if self.keys[lacking].due.left().is_zero() {
-                self.ask(lacking)?;
+                self.serve(&mut agenda, lacking)?;
             }
         }
         Ok(())
     }
 
-    /// The key that is due first among the frozen keys, or among the others.
-    fn next_due(&self, is_frozen: bool) -> Option<usize> {
-        let keys = self.keys.iter().enumerate().filter(|(_, key)| key.is_held() == is_frozen);
-        keys.min_by_key(|(_, key)| key.due).map(|(at, _)| at)
+    /// Makes the requests that are due for a key. They change no other key, so only this key moves in the `agenda`.
+    fn serve(&mut self, agenda: &mut Agenda, at: usize) -> anyhow::Result<()> {
+        agenda.remove(at, &self.keys[at]);
+        if self.keys[at].is_held() { self.look_after(at) } else { self.ask(at) }?;
+        agenda.insert(at, &self.keys[at]);
+        Ok(())
     }
 
     /// The value of `--wait`, if that has run out.
@@ -64,7 +68,7 @@ impl MaintenanceWindow<'_, '_> {
     /// Keeps a key, unless a running job needs it.
     fn look_after(&mut self, at: usize) -> anyhow::Result<()> {
         let lease = self.short_lease();
-        let is_blocked = self.keys.iter().any(|key| matches!(key.stage, KeyStage::Queued(_)));
+        let is_blocked = !self.queued.is_empty();
         let key = &mut self.keys[at];
         key.due = BootInstant::now() + CHECK_EVERY;
         // A key is complete here if another was lost at the last moment.
@@ -109,7 +113,7 @@ impl MaintenanceWindow<'_, '_> {
         }
         let waited = BootInstant::now().since(*self.keys[at].contested_since.get_or_insert_with(BootInstant::now));
         let mut kinships = Vec::new();
-        for key in &self.keys {
+        for key in self.queued.iter().map(|at| &self.keys[*at]) {
             let KeyStage::Queued(status) = &key.stage else { continue };
             for holder in status.holders.iter().filter(|holder| give_way::is_at_work(holder)) {
                 let listed = waiters.iter().map(|waiter| Kinship::of(waiter, holder, &self.owner));
