@@ -97,6 +97,12 @@ pub trait Records {
     /// effort, and a run's end that it misses leaves a warning.
     fn append(&mut self, key: &Key, entry: &LogEntry, deadline: BootInstant) -> Outcome<Appended>;
 
+    /// Like [`Self::append`] for up to 64 keys, in few round trips. Returns whether each entry was sent. Any other
+    /// entry must be appended alone, and only that request reports an error.
+    fn append_all(&mut self, entries: &[(&Key, &LogEntry)], _deadline: BootInstant) -> StoreResult<Vec<bool>> {
+        Ok(vec![false; entries.len()])
+    }
+
     /// Reads the logs of at most 64 keys: each key's totals, its `newest` entries, and as many minor entries,
     /// such as skips. A run whose lease has expired counts as lost, even if no operation has noticed that yet. A key
     /// that cannot be read in bulk gets a new timeout of the same length.
@@ -353,6 +359,8 @@ pub enum Scope {
     Either,
     /// Keys that may have a log, `--once` records or a build number. They are reported with an empty status.
     Recorded,
+    /// The keys of `Recorded`, and those of `InUse` with their statuses.
+    RecordedOrInUse,
 }
 
 impl Scope {
@@ -361,7 +369,12 @@ impl Scope {
     }
 
     pub(crate) fn has_logged_keys(self) -> bool {
-        matches!(self, Self::Logged | Self::Jobs | Self::Either | Self::Recorded)
+        !matches!(self, Self::InUse | Self::InUseOrOther)
+    }
+
+    /// Whether the search also reports the keys that have only `--once` records or a build number.
+    pub(super) fn has_recorded_keys(self) -> bool {
+        matches!(self, Self::Recorded | Self::RecordedOrInUse)
     }
 
     /// Whether the search must check every key that has a log for another program's lock.

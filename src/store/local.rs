@@ -35,7 +35,7 @@ mod transfer;
 mod url;
 mod wait;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,7 +50,7 @@ use super::bulk::BulkValues;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     Appended, Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking,
-    Obstacle, OpRequest, Outcome, PastClaim, Records, Recovers, Repairs, Scope, SearchQuery, StoreResult, Visit, Voter,
+    Obstacle, OpRequest, Outcome, PastClaim, Records, Recovers, Repairs, SearchQuery, StoreResult, Visit, Voter,
     WriteFault,
 };
 use crate::claim::{ClaimId, Limit};
@@ -77,7 +77,9 @@ pub(crate) struct Local {
     /// Renewals, refreshes and inspections are less urgent: they resolve it again, which rechecks the ancestors.
     root: Option<Arc<Root>>,
     /// The claims that this store has created a FIFO or run an operation for.
-    claims: Vec<(ClaimId, ClaimState)>,
+    claims: BTreeMap<ClaimId, ClaimState>,
+    /// Whether a release has swept the store.
+    has_swept: bool,
     /// Wake-ups that [`Locking::wait`], which returns one at a time, has yet to report.
     pending: VecDeque<ClaimId>,
     /// Whether the current operation will be retried if its key's directory has no state file.
@@ -100,7 +102,8 @@ impl Local {
             cancel,
             host: None,
             root: None,
-            claims: Vec::new(),
+            claims: BTreeMap::new(),
+            has_swept: false,
             pending: VecDeque::new(),
             awaits_state_file: false,
             found_empty: false,
@@ -205,13 +208,13 @@ impl Backend for Local {
         if query.scope.has_logged_keys() {
             history::search(self, query.pattern, query.request_timeout, visit)?;
         }
-        match query.scope {
-            Scope::Logged => Ok(()),
-            Scope::Recorded => self.search_work(query.pattern, query.request_timeout, visit),
-            Scope::InUse | Scope::InUseOrOther | Scope::Jobs | Scope::Either => {
-                self.search_keys(query.pattern, query.request_timeout, visit)
-            }
+        if query.scope.has_recorded_keys() {
+            self.search_work(query.pattern, query.request_timeout, visit)?;
         }
+        if query.scope.has_keys_in_use() {
+            self.search_keys(query.pattern, query.request_timeout, visit)?;
+        }
+        Ok(())
     }
 
     fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use super::StoreError;
-use super::{Appended, Foreign, Intent, Locking, OpRequest, Options, Outcome, StoreResult};
+use super::{Appended, Backend, Foreign, Intent, Locking, OpRequest, Options, Outcome, StoreResult};
 use crate::claim::{AcquireResult, ClaimId, Entry, Op, OpResult, ReleaseResult, RenewResult, RevokeResult};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
@@ -39,12 +39,32 @@ pub(super) fn append_by_release(
     entry: &LogEntry,
     deadline: BootInstant,
 ) -> Outcome<Appended> {
-    let release = match unused_id() {
-        Ok(id) => Op::Release { id, ttl_ms: 0 },
-        Err(error) => return Outcome::of(Err(error), store),
-    };
-    let request = OpRequest { note: Some(entry), intent: Intent::Append, ..OpRequest::new(key, &release) };
-    store.apply(request, deadline).map(|_| Appended::Sent)
+    match unused_release() {
+        Ok(release) => store.apply(append_request(key, entry, &release), deadline).map(|_| Appended::Sent),
+        Err(error) => Outcome::of(Err(error), store),
+    }
+}
+
+/// Like [`append_by_release`] for several `entries`, in one batch. Returns whether each entry was sent.
+pub(super) fn append_all_by_release(
+    store: &mut dyn Backend,
+    entries: &[(&Key, &LogEntry)],
+    deadline: BootInstant,
+) -> StoreResult<Vec<bool>> {
+    let Some(store) = store.batches() else { return Ok(vec![false; entries.len()]) };
+    let releases: Vec<_> = entries.iter().map(|_| unused_release()).collect::<StoreResult<_>>()?;
+    let requests: Vec<_> =
+        entries.iter().zip(&releases).map(|((key, entry), release)| append_request(key, entry, release)).collect();
+    let outcomes = store.apply_all(&requests, deadline)?;
+    Ok(outcomes.into_iter().map(|outcome| outcome.is_some_and(|outcome| outcome.result.is_ok())).collect())
+}
+
+fn unused_release() -> StoreResult<Op> {
+    Ok(Op::Release { id: unused_id()?, ttl_ms: 0 })
+}
+
+fn append_request<'a>(key: &'a Key, entry: &'a LogEntry, release: &'a Op) -> OpRequest<'a> {
+    OpRequest { note: Some(entry), intent: Intent::Append, ..OpRequest::new(key, release) }
 }
 
 /// Whether `entry` is what a run or a step reports of its own end.

@@ -24,6 +24,11 @@ pub trait BackendUrl: fmt::Debug + fmt::Display + Send + Sync {
         None
     }
 
+    /// The canonical spelling of a glob over keys.
+    fn canonical_pattern<'a>(&self, pattern: &'a str) -> &'a str {
+        pattern
+    }
+
     /// Identifies the server and the user that a password would go to; `None` if the store has no login.
     fn login(&self) -> Option<String>;
 

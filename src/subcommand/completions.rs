@@ -40,14 +40,14 @@ pub(crate) fn keys(settings: &Settings) -> anyhow::Result<Exit> {
         }
         _ => true,
     };
-    for scope in [Scope::Logged, Scope::InUse] {
+    // A user may have the right to only the logs, or only the locks. The first search does without the former.
+    for scope in [Scope::Either, Scope::Logged] {
         let searched = client.request(|store, deadline| {
             store.search(SearchQuery { scope, pattern: None, request_timeout: deadline.left() }, &mut visit)
         });
         match searched {
-            // A user may have the right to only the logs, or only the locks.
             Err(error) if ExitKind::of(&error) == ExitKind::Refused => {}
-            searched => searched?,
+            searched => return searched.map(|()| ExitKind::Ok.exit()),
         }
     }
     Ok(ExitKind::Ok.exit())

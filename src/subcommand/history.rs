@@ -117,7 +117,7 @@ pub(crate) fn history(
         client.logger.log(&Notice::Warning(&text));
     }
     found.extend(damage.keys().map(|(key, _)| key.clone()));
-    for pattern in wanted.unmatched(&mut client, &found)? {
+    for pattern in wanted.unmatched(&client, &found) {
         client.logger.log(&Notice::Warning(&format!("no key that matches {} has log entries", ticked(pattern))));
         client.note_default_store();
     }

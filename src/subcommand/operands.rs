@@ -1,13 +1,12 @@
-//! Decides which arguments of `retire` and `history` name a key, and which are globs.
+//! Decides which arguments of `retire` and `history` name a key, which are globs, and which globs match nothing.
 //!
 //! A key may have wildcards in its name. An argument that is the exact name of a key on record means only that key, so
 //! that `retire 'job[1]'` does not silence the alarms of `job1`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use super::client::RetryingClient;
 use super::damage::why_damaged;
-use super::search::search;
 use crate::exit::ExitKind;
 use crate::key::Key;
 use crate::report::ticked;
@@ -20,7 +19,6 @@ pub(super) struct NamesAndGlobs {
     pub(super) names: BTreeMap<Key, Key>,
     /// `None` if every argument names a key.
     pub(super) globs: Option<Patterns>,
-    scope: Scope,
 }
 
 impl NamesAndGlobs {
@@ -36,25 +34,24 @@ impl NamesAndGlobs {
         }
         let spelled = |key: Key| (client.settings.url.canonical(&key).unwrap_or_else(|| key.clone()), key);
         let names = names.into_iter().map(spelled).collect();
-        Ok(Self { names, globs: (!globs.is_empty()).then(|| globs.into_iter().collect()), scope })
+        Ok(Self { names, globs: (!globs.is_empty()).then(|| globs.into_iter().collect()) })
     }
 
     /// The globs that match none of `keys`.
-    pub(super) fn unmatched(&self, client: &mut RetryingClient<'_>, keys: &BTreeSet<Key>) -> anyhow::Result<Vec<&str>> {
-        let mut unmatched = Vec::new();
-        for pattern in self.globs.iter().flat_map(|globs| globs.unmatched(keys.iter().map(Key::as_str))) {
-            // Ask the store, which may spell its keys otherwise.
-            if keys.is_empty() || self.matches(client, pattern)?.is_disjoint(keys) {
-                unmatched.push(pattern);
-            }
-        }
-        Ok(unmatched)
+    pub(super) fn unmatched(&self, client: &RetryingClient<'_>, keys: &BTreeSet<Key>) -> Vec<&str> {
+        self.globs.iter().flat_map(|globs| unmatched(client, globs, keys)).collect()
     }
+}
 
-    fn matches(&self, client: &mut RetryingClient<'_>, pattern: &str) -> anyhow::Result<BTreeSet<Key>> {
-        let (found, _) = search(client, &Some(pattern).into(), |search| search.jobs(self.scope, []))?;
-        Ok(found.into_keys().collect())
-    }
+/// The `globs` that match none of `keys`, neither as they were typed nor in the store's spelling.
+pub(super) fn unmatched<'a>(client: &RetryingClient<'_>, globs: &'a Patterns, keys: &BTreeSet<Key>) -> Vec<&'a str> {
+    let keys = || keys.iter().map(Key::as_str);
+    let spelling = |pattern: &str| client.settings.url.canonical_pattern(pattern).to_owned();
+    let mut unmatched = globs.unmatched(keys());
+    let respelled: Patterns = unmatched.iter().copied().map(spelling).collect();
+    let still_unmatched: HashSet<_> = respelled.unmatched(keys()).into_iter().collect();
+    unmatched.retain(|pattern| still_unmatched.contains(spelling(pattern).as_str()));
+    unmatched
 }
 
 /// The only key that `pattern` stands for; `None` if it is a glob.

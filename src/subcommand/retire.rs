@@ -55,7 +55,7 @@ pub(crate) fn retire(settings: &Settings, operands: &Operands, target: &RetireTa
         // Let stderr catch up, since the logger drops lines once too many wait.
         retirement.client.flush();
     }
-    for pattern in selected.unmatched(&mut retirement.client, &retirement.reported)? {
+    for pattern in selected.unmatched(&retirement.client, &retirement.reported) {
         retirement.refuse_glob(pattern);
     }
     Ok(retirement.worst.exit())
@@ -74,9 +74,10 @@ fn find(
     Ok((found, damage))
 }
 
-/// A key whose entry is sent, and what was known of the key before.
-struct SentEntry {
+/// The entry for a key's log, and what was known of the key before.
+struct PlannedEntry {
     key: Key,
+    entry: LogEntry,
     log: History,
     lock: Option<KeyView>,
     configured: Configured,
@@ -90,8 +91,8 @@ struct Retirement<'a> {
     names: &'a BTreeMap<Key, Key>,
     /// This process, as the author of the entries.
     metadata: String,
-    /// The entries that have not been read back yet.
-    unconfirmed: VecDeque<SentEntry>,
+    /// The entries that have been sent but not read back, in the order of their keys.
+    unconfirmed: VecDeque<PlannedEntry>,
     /// The keys that a message has named, as changed or not.
     reported: BTreeSet<Key>,
     worst: ExitKind,
@@ -102,16 +103,21 @@ impl Retirement<'_> {
     fn end_all(&mut self, keys: &[Key], locks: &mut BTreeMap<Key, Option<KeyStatus>>) -> anyhow::Result<()> {
         let mut logs = ReadAhead::new(keys);
         let mut other_locks = ReadAhead::new(keys.iter().filter(|key| !locks.contains_key(key)));
+        let mut planned = Vec::new();
         for key in keys {
-            let sent = logs.history(&mut self.client, key, RECENT_ENTRIES).and_then(|log| {
+            let entry = logs.history(&mut self.client, key, RECENT_ENTRIES).and_then(|log| {
                 // The lock is the only sign of a job whose first run is still going. Ignore errors: the user may lack
                 // permission.
                 let status = locks.remove(key).unwrap_or_else(|| other_locks.inspect(&mut self.client, key).ok());
                 let lock = status.map(|status| self.client.view(key, &status));
-                self.send(key, log, lock)
+                self.plan(key, log, lock)
             });
-            sent.or_else(|error| self.fail(key, error))?;
+            match entry {
+                Ok(entry) => planned.extend(entry),
+                Err(error) => self.fail(key, error)?,
+            }
         }
+        self.send(planned)?;
 
         let mut logs = ReadAhead::new(self.unconfirmed.iter().map(|sent| &sent.key));
         while let Some(sent) = self.unconfirmed.pop_front() {
@@ -123,23 +129,20 @@ impl Retirement<'_> {
         Ok(())
     }
 
-    /// Writes the entry that ends the target on `key`, if there is something to end.
-    fn send(&mut self, key: &Key, log: History, lock: Option<KeyView>) -> anyhow::Result<()> {
+    /// Returns the entry that ends the target on `key`, if there is something to end.
+    fn plan(&mut self, key: &Key, log: History, lock: Option<KeyView>) -> anyhow::Result<Option<PlannedEntry>> {
         let configured = self.settings.audit.configured(key);
         let before = health(&log, lock.as_ref(), &configured);
         let is_named = self.names.contains_key(key);
         if !is_named && plan::is_repeated(self.target, &log, &before) {
-            return Ok(());
+            return Ok(None);
         }
         match RetirePlan::new(self.target, &log, &before, self.settings.expected.contains_key(key)) {
             RetirePlan::End(ends) => {
                 let new_entry = if self.target.is_whole_key() { LogEntry::retirement } else { LogEntry::dismissal };
                 let entry = new_entry(new_claim_id()?, self.metadata.clone()).with_ends(&ends);
-                if let Appended::Refused(error) = self.client.append(key, &entry)? {
-                    return Err(Error::from(error).into());
-                }
                 drop(before);
-                self.unconfirmed.push_back(SentEntry { key: key.clone(), log, lock, configured });
+                return Ok(Some(PlannedEntry { key: key.clone(), entry, log, lock, configured }));
             }
             RetirePlan::Nothing(why) if is_named => self.refuse(key, ExitKind::No, &why),
             RetirePlan::Nothing(_) => {}
@@ -148,11 +151,36 @@ impl Retirement<'_> {
                 self.refuse(key, ExitKind::No, why);
             }
         }
+        Ok(None)
+    }
+
+    /// Writes the `planned` entries: together if the store can do that, and otherwise one by one.
+    fn send(&mut self, planned: Vec<PlannedEntry>) -> anyhow::Result<()> {
+        let mut were_sent = Vec::new();
+        if planned.len() > 1 && self.client.may_use_bulk() {
+            let entries: Vec<_> = planned.iter().map(|it| (&it.key, &it.entry)).collect();
+            let sent = self.client.try_in_bulk(|store, deadline| store.append_all(&entries, deadline));
+            were_sent = sent.unwrap_or_default();
+        }
+        were_sent.resize(planned.len(), false);
+
+        let (sent, unsent): (Vec<_>, Vec<_>) = planned.into_iter().zip(were_sent).partition(|(_, was_sent)| *was_sent);
+        self.unconfirmed.extend(sent.into_iter().map(|(it, _)| it));
+        for (it, _) in unsent {
+            match self.client.append(&it.key, &it.entry) {
+                Ok(Appended::Sent) => {
+                    let at = self.unconfirmed.partition_point(|other| other.key < it.key);
+                    self.unconfirmed.insert(at, it);
+                }
+                Ok(Appended::Refused(error)) => self.fail(&it.key, Error::from(error).into())?,
+                Err(error) => self.fail(&it.key, error)?,
+            }
+        }
         Ok(())
     }
 
     /// Says what an entry has changed, given the key's `later` log.
-    fn confirm(&mut self, SentEntry { key, log, lock, configured }: &SentEntry, later: &History) {
+    fn confirm(&mut self, PlannedEntry { key, log, lock, configured, .. }: &PlannedEntry, later: &History) {
         let target = self.target;
         let after = health(later, lock.as_ref(), configured);
         let has_ended =
@@ -194,7 +222,7 @@ impl Retirement<'_> {
 
     /// Names the keys whose entries cannot be read back, because the store has failed.
     fn name_unconfirmed(&self) {
-        for SentEntry { key, .. } in &self.unconfirmed {
+        for PlannedEntry { key, .. } in &self.unconfirmed {
             self.warn(&format!("{} is probably {}, but rlock could not check that", ticked(key.as_str()), self.verb()));
         }
     }

@@ -170,13 +170,19 @@ impl<'a, 'b> KeySearch<'a, 'b> {
 
     /// Calls [`Self::read_logs`] for all keys that have a log, in sorted order.
     pub(super) fn logs(&mut self, newest: usize, each: impl FnMut(&Key, History)) -> anyhow::Result<()> {
-        let keys = Vec::from_iter(self.keys(Scope::Logged)?);
+        let keys = Vec::from_iter(self.find(Scope::Logged, true, |_, _| ())?.into_keys());
         self.read_logs(&keys, newest, each)
     }
 
-    /// Returns the keys that may have records to export. It may miss a key that a pattern names literally.
-    pub(super) fn recorded(&mut self) -> anyhow::Result<BTreeSet<Key>> {
-        self.keys(Scope::Recorded)
+    /// A `summary` of the lock of each key in `scope`, which must have the keys with records to export. It may miss a
+    /// key that a pattern names literally.
+    pub(super) fn recorded<T>(
+        &mut self,
+        scope: Scope,
+        summary: impl Fn(KeyView) -> T,
+    ) -> anyhow::Result<BTreeMap<Key, T>> {
+        let name = self.client.store.name();
+        self.find(scope, true, |key, status| summary(KeyView::of(key.as_str(), &name, &status)))
     }
 
     /// Calls `each` with the `newest` entries of each key's log. Skips damaged logs, and logs that this user may not
@@ -228,12 +234,6 @@ impl<'a, 'b> KeySearch<'a, 'b> {
             }
         }
         refusal.filter(|_| read == 0).map_or(Ok(()), Err)
-    }
-
-    fn keys(&mut self, scope: Scope) -> anyhow::Result<BTreeSet<Key>> {
-        let mut keys = BTreeSet::new();
-        self.scan(scope, true, &mut |key, _| keys.insert(key))?;
-        Ok(keys)
     }
 
     fn find<T>(

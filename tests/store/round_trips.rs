@@ -231,6 +231,98 @@ fn redis_is_scanned_once_for_any_number_of_patterns() {
     fixture.rlock(["unfreeze", "*"]).done().code(0);
 }
 
+/// Asserts that each subcommand scans `servers` only once. Each server is small enough for one SCAN.
+fn is_scanned_once<P: TestStore>(fixture: &Fixture<P>, servers: &[kit::Server]) {
+    fixture.run("a:done", &["--once", "v1", "--log-entries=0", "true"]).done().code(0);
+    for key in ["a:logged", "b:logged"] {
+        fixture.run(key, &["true"]).done().code(0);
+    }
+    let claim = fixture.rlock(["acquire", "--ttl=1m", "--log-entries=0", "-k", "a:held"]).done().code(0).stdout;
+    let scanned_once = |command: kit::Cmd| {
+        let scans = || servers.iter().map(|server| server.calls("scan")).collect::<Vec<_>>();
+        let before = scans();
+        let done = command.done();
+        assert_eq!(scans().iter().zip(before).map(|(after, before)| after - before).max(), Some(1), "{done:?}");
+        done
+    };
+
+    let completed = scanned_once(fixture.rlock(["list"]).env("_RLOCK_COMPLETE_KEYS", "1")).code(0).stdout;
+    assert_eq!(completed.lines().collect::<BTreeSet<_>>(), ["a:held", "a:logged", "b:logged"].into());
+    for args in [&["export"][..], &["export", "a:*", "b:*"]] {
+        let export = scanned_once(fixture.rlock(args)).code(0);
+        let keys: Vec<_> = key_lines(&export.stdout).iter().map(|line| line["key"].clone()).collect();
+        assert_eq!(keys, ["a:done", "a:held", "a:logged", "b:logged"]);
+        assert!(export.stderr.contains("locks do not move"), "{export:?}");
+    }
+    for (line, code) in [("history", 0), ("freeze --for=1m", 1), ("retire", 1)] {
+        let done = scanned_once(fixture.rlock(line.split(' ').chain(["b:*", "x:*", "y:*"]))).code(code);
+        assert!(done.stderr.contains("`x:*`") && !done.stderr.contains("`b:*`"), "{done:?}");
+    }
+    fixture.rlock(["release", claim.trim()]).done().code(0);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn export_tab_and_unmatched_globs_scan_redis_once() {
+    let fixture = Fixture::single();
+    is_scanned_once(&fixture, std::slice::from_ref(fixture.server()));
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn export_tab_and_unmatched_globs_scan_a_cluster_once() {
+    let fixture = Fixture::<kit::Cluster>::new();
+    is_scanned_once(&fixture, fixture.store.servers());
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn export_tab_and_unmatched_globs_scan_a_quorum_once() {
+    let fixture = Fixture::<kit::Quorum<3>>::new();
+    is_scanned_once(&fixture, fixture.store.servers());
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn tab_and_export_find_the_logs_for_a_user_who_may_not_read_locks() {
+    let fixture = Fixture::single();
+    fixture.run("job", &["true"]).done().code(0);
+    fixture.redis::<()>(&["ACL", "SETUSER", "reader", "on", ">secret", "~*", "+@all", "-type"]);
+    let url = format!("redis://reader:secret@127.0.0.1:{}", fixture.server().port());
+    let completed = fixture.rlock(["list"]).env("_RLOCK_COMPLETE_KEYS", "1").env("RLOCK_URL", &url).done();
+    assert_eq!(completed.code(0).stdout, "job\n");
+    let export = fixture.rlock(["export"]).env("RLOCK_URL", &url).done().code(77);
+    assert!(key_lines(&export.stdout)[0]["totals"].is_object(), "{export:?}");
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_hundred_jobs_are_retired_in_bulk() {
+    let fixture = Fixture::single();
+    kit::log_runs(&fixture.url(), |_| 1);
+    let done = Far::new(&fixture).within(20, 0, &["retire", "*"]);
+    let jobs: BTreeSet<_> = hundred_jobs().into_iter().collect();
+    let expected: Vec<_> = jobs.iter().map(|key| format!("rlock: `{key}`: retired")).collect();
+    assert_eq!(done.stderr.lines().collect::<Vec<_>>(), expected);
+    assert_eq!(fixture.rlock(["history"]).done().code(0).stdout.matches(" retired ").count(), 100);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn the_warnings_of_freeze_take_no_round_trip_for_each_name() {
+    let fixture = Fixture::single();
+    let far = Far::new(&fixture);
+    let freeze = |line: &str, prefix: &str| {
+        let names = (0..30).map(|n| format!("{prefix}:{n}"));
+        let (done, usage) = far.measure(fixture.rlock(line.split(' ').map(String::from).chain(names)));
+        (done.code(0).stderr.matches("has no run on record").count(), usage.round_trips)
+    };
+    let (_, when_quiet) = freeze("freeze -q --for=1m", "a");
+    let (warnings, round_trips) = freeze("freeze --for=1m", "b");
+    assert!(warnings == 30 && round_trips < when_quiet + 10, "{warnings} warnings, {round_trips} against {when_quiet}");
+    fixture.rlock(["unfreeze", "*"]).done().code(0);
+}
+
 #[test]
 #[ignore = "needs Redis"]
 fn the_keys_of_other_programs_are_listed_in_bulk() {

@@ -13,7 +13,9 @@ use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
 use crate::store::StoreErrorKind::{Config, Refused};
 use crate::store::bulk::BulkValues;
-use crate::store::{Certainty, Foreign, ForeignKind, Found, KeyStatus, StoreError, StoreResult, Visit, bulk, glob};
+use crate::store::{
+    BackendUrl as _, Certainty, Foreign, ForeignKind, Found, KeyStatus, StoreError, StoreResult, Visit, bulk, glob,
+};
 use crate::text::{short, short_ms, shown};
 
 /// How much of a key's name is shown, in characters.
@@ -185,7 +187,7 @@ pub(super) fn find_keys(
     on_event: Visit<'_>,
 ) -> StoreResult<()> {
     let prefix = client.url.prefix.clone();
-    let pattern = pattern.map(|pattern| pattern.trim_start_matches('/'));
+    let pattern = pattern.map(|pattern| client.url.canonical_pattern(pattern));
     let deadline = || BootInstant::now() + request_timeout;
     let names = names_by_prefix(client, glob::literal_prefix(pattern), deadline())?;
     let key_of = |name: &String| {

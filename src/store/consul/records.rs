@@ -110,6 +110,6 @@ impl RecordStore for Consul {
     }
 
     fn canonical_pattern<'a>(&self, pattern: &'a str) -> &'a str {
-        pattern.trim_start_matches('/')
+        self.client.url.canonical_pattern(pattern)
     }
 }

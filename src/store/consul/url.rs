@@ -155,6 +155,10 @@ impl BackendUrl for ConsulUrl {
         Key::parse(folder(key.as_str())?.strip_suffix('/').unwrap_or(".")).ok()
     }
 
+    fn canonical_pattern<'a>(&self, pattern: &'a str) -> &'a str {
+        pattern.trim_start_matches('/')
+    }
+
     /// Returns how long a dead holder can block its key: Consul keeps a session for twice its ttl,
     /// then the lock delay runs.
     fn blocks_after_outage(&self, ttl: Duration) -> Option<Duration> {

@@ -99,15 +99,11 @@ impl ClaimState {
 
 impl Local {
     pub(super) fn claim_state(&self, id: ClaimId) -> Option<&ClaimState> {
-        self.claims.iter().find(|(known, _)| *known == id).map(|(_, claim)| claim)
+        self.claims.get(&id)
     }
 
     /// Returns the state of claim `id`, and creates it if the claim is new.
     pub(super) fn claim_state_mut(&mut self, id: ClaimId) -> &mut ClaimState {
-        let at = self.claims.iter().position(|(known, _)| *known == id).unwrap_or_else(|| {
-            self.claims.push((id, ClaimState::default()));
-            self.claims.len() - 1
-        });
-        &mut self.claims[at].1
+        self.claims.entry(id).or_default()
     }
 }

@@ -5,6 +5,9 @@
 //! stays for up to a ttl after `force-release` or `--hold-at-least`, for two days after a killed run with
 //! `--on-lost pause`, and for 400 days if it has a build number.
 //!
+//! A sweep reads every key. So a process sweeps for one release at most, or else the time of `freeze` and `retire`
+//! would grow with the square of the number of keys.
+//!
 //! Sweeping is best effort, since a later sweep gets the rest.
 
 use super::client::host::Host;
@@ -73,6 +76,11 @@ impl Local {
     ///
     /// Leaves the directory of `in_use`, which this claim or the next needs now.
     pub(super) fn sweep(&mut self, in_use: &Key, sweep: SweepReason) {
+        let is_routine = matches!(sweep, SweepReason::Routine);
+        if is_routine && self.has_swept {
+            return;
+        }
+        self.has_swept |= is_routine;
         let Ok(host) = self.host() else { return };
         let Ok(Some(root)) = self.root(false) else { return };
         let in_use = name_of(in_use);

@@ -12,7 +12,7 @@ use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::job::{History, keep_newest};
 use crate::key::Key;
-use crate::store::{Found, KeyStatus, Scope, SearchQuery, StoreResult, Visit, glob};
+use crate::store::{Found, KeyStatus, SearchQuery, StoreResult, Visit, glob};
 
 /// A key's log as it is stored: a compacted summary, and the records that runs have appended since.
 #[derive(Default)]
@@ -142,13 +142,13 @@ pub(super) fn history(
     Ok(log.into_history(parts, &missing, newest, time::now_ms(store)))
 }
 
-/// Finds the keys that have a log. [`Scope::Recorded`] adds the keys with `--once` IDs or build numbers.
+/// Finds the keys that have a log. The scope may add the keys with `--once` IDs or build numbers.
 pub(super) fn search(store: &mut dyn RecordStore, query: SearchQuery<'_>, on_event: Visit<'_>) -> StoreResult<()> {
     let pattern = query.pattern.map(|pattern| store.canonical_pattern(pattern));
     let deadline = || BootInstant::now() + query.request_timeout;
     let mut folders = vec![LOG, OLD_LOG];
     let mut keys = BTreeSet::new();
-    if query.scope == Scope::Recorded {
+    if query.scope.has_recorded_keys() {
         folders.push(ONCE);
         match store.own_builds() {
             Some(builds) => keys.extend(builds.keys_with_builds(deadline())?),

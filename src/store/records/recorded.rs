@@ -526,7 +526,7 @@ impl Backend for Recorded {
         if query.scope.has_logged_keys() {
             match history::search(self.store.as_mut(), query, visit) {
                 Ok(()) | Err(StoreError { kind: Refused, .. }) if query.scope == Scope::Either => {}
-                Ok(()) if query.scope == Scope::Jobs => {}
+                Ok(()) if query.scope.has_keys_in_use() => {}
                 result => return result,
             }
         }

@@ -8,7 +8,7 @@ use super::layout::{LEASES, LOCKS, LockNode, NodeData, Recipe, entry};
 use super::{Zk, records};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
-use crate::store::{Foreign, ForeignKind, Found, KeyStatus, StoreResult, Visit, bulk, glob};
+use crate::store::{BackendUrl as _, Foreign, ForeignKind, Found, KeyStatus, StoreResult, Visit, bulk, glob};
 use crate::text::shown_bytes;
 
 /// How many columns of another program's data, usually its address, go into its description.
@@ -82,7 +82,7 @@ impl Zk {
         on_event: Visit<'_>,
     ) -> StoreResult<()> {
         let url = self.session.url.clone();
-        let pattern = pattern.map(|pattern| pattern.strip_prefix('/').unwrap_or(pattern));
+        let pattern = pattern.map(|pattern| url.canonical_pattern(pattern));
         let start = glob::literal_prefix(pattern);
         let may_match = |key: String| key.starts_with(start) || start.starts_with(&key);
         let mut pending = vec![url.chroot.clone()];

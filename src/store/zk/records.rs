@@ -194,6 +194,6 @@ impl RecordStore for Zk {
     }
 
     fn canonical_pattern<'a>(&self, pattern: &'a str) -> &'a str {
-        pattern.strip_prefix('/').unwrap_or(pattern)
+        self.session.url.canonical_pattern(pattern)
     }
 }

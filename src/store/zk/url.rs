@@ -119,6 +119,10 @@ impl BackendUrl for ZkUrl {
         Key::parse(&self.key_at(&self.path(key))).ok()
     }
 
+    fn canonical_pattern<'a>(&self, pattern: &'a str) -> &'a str {
+        pattern.strip_prefix('/').unwrap_or(pattern)
+    }
+
     /// Returns how long a dead holder can block its key after an outage. Sessions expire on a tick, 2 s by default.
     fn blocks_after_outage(&self, ttl: Duration) -> Option<Duration> {
         Some(ttl + Duration::from_secs(2))

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::exit::ExitKind;
+use crate::exit::{Error, ExitKind};
 use crate::key::Key;
 use crate::report::{Notice, ticked};
 use crate::settings::{Patterns, Settings};
 use crate::store::glob;
 use crate::subcommand::client::RetryingClient;
-use crate::subcommand::jobs;
+use crate::subcommand::read_ahead::ReadAhead;
+use crate::subcommand::{jobs, operands};
 use crate::text::shown;
 
 /// Returns the keys that are named, and those of the jobs that `status` shows for each glob. Fails with 1 if a glob
@@ -20,19 +21,16 @@ pub(super) fn select(
 ) -> anyhow::Result<BTreeSet<Key>> {
     let globs = patterns.without_names();
     let mut keys = if globs.given().is_empty() { BTreeSet::new() } else { of_jobs(client, &globs, settings)? };
-    for pattern in globs.unmatched(keys.iter().map(Key::as_str)) {
-        // Ask the store, which may spell its keys otherwise.
-        let alone = Patterns::from(Some(pattern));
-        if keys.is_empty() || of_jobs(client, &alone, settings)?.is_empty() {
-            client.note_default_store();
-            let why = jobs::none_found(&client.store.name(), &alone);
-            return Err(ExitKind::No.error(format!("nothing was frozen: {why}")).into());
-        }
+    if let Some(&pattern) = operands::unmatched(client, &globs, &keys).first() {
+        client.note_default_store();
+        let why = jobs::none_found(&client.store.name(), &Some(pattern).into());
+        return Err(ExitKind::No.error(format!("nothing was frozen: {why}")).into());
     }
 
-    for name in patterns.given().iter().filter_map(|pattern| glob::literal(pattern)) {
-        keys.insert(named(client, &name)?);
-    }
+    let names: Vec<_> = patterns.given().iter().filter_map(|pattern| glob::literal(pattern)).collect();
+    let named: Vec<_> = names.iter().map(|name| parse(client, name)).collect::<Result<_, _>>()?;
+    warn_of_unknown(client, &names, &named);
+    keys.extend(named);
     Ok(keys)
 }
 
@@ -43,14 +41,24 @@ fn of_jobs(client: &mut RetryingClient<'_>, globs: &Patterns, settings: &Setting
     Ok(of_keys.flat_map(|job| Key::parse(&job.key)).collect())
 }
 
-/// Parses a key. A job that has never run can be frozen too, but gets a warning, since its key may be mistyped.
-fn named(client: &mut RetryingClient<'_>, name: &str) -> anyhow::Result<Key> {
+fn parse(client: &RetryingClient<'_>, name: &str) -> Result<Key, Error> {
     let key = Key::parse(name).map_err(|why| ExitKind::Usage.error(format!("the key `{}` {why}", shown(name, 40))))?;
-    let key = client.settings.url.canonical(&key).unwrap_or(key);
-    let may_warn = client.logger.output().quiet == 0 && client.settings.options.log.entries > 0;
-    if may_warn && client.history(&key, 1).is_ok_and(|log| log.totals.count() == 0 && log.entries.is_empty()) {
-        let warning = format!("{} has no run on record in {}; freezing it anyway", ticked(name), client.store.name());
-        client.logger.log(&Notice::Warning(&warning));
+    Ok(client.settings.url.canonical(&key).unwrap_or(key))
+}
+
+/// Warns of the `keys` that have never run, since their `names` may be mistyped. They can be frozen too.
+fn warn_of_unknown(client: &mut RetryingClient<'_>, names: &[String], keys: &[Key]) {
+    if client.logger.output().quiet > 0 || client.settings.options.log.entries == 0 {
+        return;
     }
-    Ok(key)
+    let store = client.store.name();
+    let mut logs = ReadAhead::new(keys);
+    for (name, key) in names.iter().zip(keys) {
+        if logs.history(client, key, 1).is_ok_and(|log| log.totals.count() == 0 && log.entries.is_empty()) {
+            let warning = format!("{} has no run on record in {store}; freezing it anyway", ticked(name));
+            client.logger.log(&Notice::Warning(&warning));
+            // Let stderr catch up, since the logger drops lines once too many wait.
+            client.flush();
+        }
+    }
 }

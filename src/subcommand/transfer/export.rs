@@ -25,7 +25,7 @@ const REFUSED: &str = "this user may not read the records (-v says why); give a 
 
 struct Export<'a> {
     client: RetryingClient<'a>,
-    /// For each held key, a warning that its lock is not exported.
+    /// For each key that was found, a warning that its lock is not exported, if it is held.
     held: BTreeMap<Key, Option<String>>,
     /// The error message for each key that the search found damaged.
     damaged: HashMap<Key, String>,
@@ -38,22 +38,22 @@ struct Export<'a> {
 
 pub(crate) fn export(settings: &Settings, patterns: &Patterns) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
-    let ((mut keys, held), damage) = search(&mut client, patterns, |search| {
-        Ok((search.recorded()?, search.held_as(Scope::InUse, |lock| holder_of(&lock))))
-    })?;
-    let (held, code) = match held {
-        // Export even if listing the held keys is not permitted: the recently locked keys may all be other users'.
-        Err(error) if ExitKind::of(&error) == ExitKind::Refused => {
-            client.logger.log(&Notice::Error(&error));
-            (BTreeMap::new(), ExitKind::Refused)
+    let ((held, refusal), damage) = search(&mut client, patterns, |search| {
+        let mut find = |scope| search.recorded(scope, |lock| holder_of(&lock));
+        match find(Scope::RecordedOrInUse) {
+            // Export even if listing the held keys is not permitted: the recently locked keys may all be other users'.
+            Err(error) if ExitKind::of(&error) == ExitKind::Refused => Ok((find(Scope::Recorded)?, Some(error))),
+            found => Ok((found?, None)),
         }
-        held => (held?, ExitKind::Ok),
-    };
+    })?;
+    if let Some(error) = &refusal {
+        client.logger.log(&Notice::Error(error));
+    }
+    let code = if refusal.is_some() { ExitKind::Refused } else { ExitKind::Ok };
     let damaged: HashMap<_, _> = damage.keys().map(|(key, why)| (key.clone(), why.clone())).collect();
-    keys.extend(held.keys().chain(damaged.keys()).cloned());
     let named = patterns.given().iter().filter_map(|pattern| Key::parse(&glob::literal(pattern)?).ok());
     let named: BTreeSet<_> = named.map(|key| settings.store.url.canonical(&key).unwrap_or(key)).collect();
-    keys.extend(named.iter().cloned());
+    let keys = held.keys().chain(damaged.keys()).chain(&named).cloned().collect();
 
     let mut export =
         Export { client, held, damaged, named, key_sets: KeySets::default(), tally: Tally::new("exported"), code };

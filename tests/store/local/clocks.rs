@@ -98,7 +98,8 @@ fn unused_keys_are_swept_and_their_tokens_still_grow() {
     store.release("old", 1);
     store.acquire("held", 2);
     // Releasing a claim whose id ends in 00 triggers a sweep.
-    let mut sweep = || {
+    let sweep = || {
+        let mut store = local.open();
         store.acquire("last", 0x100);
         store.release("last", 0x100);
     };
@@ -109,6 +110,20 @@ fn unused_keys_are_swept_and_their_tokens_still_grow() {
     sweep();
     assert!(!local.folder("old").exists() && local.folder("held").exists() && local.folder("last").exists());
     assert!(store.acquire("old", 3) > token);
+}
+
+#[test]
+fn a_client_sweeps_once_however_many_keys_it_releases() {
+    let local = LocalDir::new();
+    let mut store = local.open();
+    for (key, sweeper, is_kept) in [("first", 0x100, false), ("second", 0x200, true)] {
+        store.acquire(key, 1);
+        store.release(key, 1);
+        local.advance(key, HOUR_MS);
+        store.acquire("last", sweeper);
+        store.release("last", sweeper);
+        assert_eq!(local.folder(key).exists(), is_kept, "{key}");
+    }
 }
 
 #[test]
@@ -123,6 +138,7 @@ fn the_token_outlasts_the_pause_of_an_overtaken_claim() {
     store.release("job", 2);
     for (hours, sweeper, is_kept) in [(23, 0x100, true), (25, 0x200, false)] {
         local.advance("job", hours * HOUR_MS);
+        let mut store = local.open();
         store.acquire("last", sweeper);
         store.release("last", sweeper);
         assert_eq!(local.folder("job").exists(), is_kept);

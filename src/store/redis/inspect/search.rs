@@ -11,6 +11,7 @@ use super::other_keys::OtherKeys;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::StoreErrorKind::{Config, Refused};
+use crate::store::glob::GlobSet;
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::errors::BYPASS_PROXY;
 use crate::store::redis::client::reply::items;
@@ -35,6 +36,8 @@ struct Sought<'a> {
 pub(in crate::store::redis) struct Search<'a> {
     wanted: Scope,
     sought: Vec<Sought<'a>>,
+    /// The patterns, numbered by their places in `sought`.
+    globs: GlobSet,
     /// The timeout of one request.
     step: Duration,
     /// Keys that have left the cluster node on which they were found, or are leaving it.
@@ -51,8 +54,11 @@ pub(in crate::store::redis) struct Search<'a> {
 
 impl<'a> Search<'a> {
     pub(in crate::store::redis) fn new(wanted: Scope, patterns: &[Option<&'a str>], step: Duration) -> Self {
+        let mut globs = GlobSet::default();
+        patterns.iter().enumerate().for_each(|(at, pattern)| globs.insert(pattern.unwrap_or("*"), at));
         Self {
             wanted,
+            globs,
             sought: patterns.iter().map(|&pattern| Sought { pattern, refused: None, any_readable: false }).collect(),
             step,
             redirected: Vec::new(),
@@ -66,7 +72,7 @@ impl<'a> Search<'a> {
 
     /// Whether a partial result is an error. An export must not silently omit keys.
     pub(in crate::store::redis) fn must_be_whole(&self) -> bool {
-        self.wanted == Scope::Recorded
+        self.wanted.has_recorded_keys()
     }
 
     /// Returns a warning about matching keys of other programs that cannot be listed.
@@ -104,6 +110,7 @@ impl<'a> Search<'a> {
             (Scope::Logged, _) => sides("log"),
             (Scope::Jobs | Scope::Either, _) => sides("[tl]o"),
             (Scope::Recorded, _) => sides("[lob]"),
+            (Scope::RecordedOrInUse, _) => sides("[lobt]"),
             (Scope::InUseOrOther, [only]) => glob::coarse(only.pattern),
             (Scope::InUseOrOther, _) => format!("{prefix}*"),
         }
@@ -125,7 +132,7 @@ impl<'a> Search<'a> {
             self.searched += STEP;
             let is_last = next == "0";
             if self.wanted == Scope::InUseOrOther {
-                self.others.add(&names, |name| selects(&self.sought, name));
+                self.others.add(&names, |name| !self.globs.matching(name).is_empty());
                 self.others.read_expiries(&mut store.client, is_last, self.step)?;
             }
             let goes_on = self.report(store, &names, is_last, each)?;
@@ -138,6 +145,16 @@ impl<'a> Search<'a> {
 
     /// Calls `each` for the locks that the scanned Redis `names` belong to. Returns false if `each` ends the search.
     fn report(&mut self, store: &mut Redis, names: &[Vec<u8>], is_last: bool, each: Visit<'_>) -> StoreResult<bool> {
+        // These keys need no request, so they come first.
+        let mut logged = if self.wanted.has_logged_keys() { self.keys_with(&LOG_KEYS, names) } else { Vec::new() };
+        if self.wanted.has_recorded_keys() {
+            logged.extend(self.keys_with(&[ONCE_KEY, BUILD_KEY], names));
+        }
+        logged.retain(|key| self.reported.insert(key.clone()));
+        if !logged.into_iter().all(|key| each(Found::Key(key, KeyStatus::default()))) {
+            return Ok(false);
+        }
+
         let mut candidates = if self.wanted.has_keys_in_use() { self.keys_with(&["token"], names) } else { Vec::new() };
         if self.wanted.has_blocked_jobs() {
             candidates.extend(self.keys_with(&LOG_KEYS, names));
@@ -153,20 +170,14 @@ impl<'a> Search<'a> {
                 }
             }
         }
-
-        let mut logged = if self.wanted.has_logged_keys() { self.keys_with(&LOG_KEYS, names) } else { Vec::new() };
-        if self.wanted == Scope::Recorded {
-            logged.extend(self.keys_with(&[ONCE_KEY, BUILD_KEY], names));
-        }
-        logged.retain(|key| self.reported.insert(key.clone()));
-        Ok(logged.into_iter().all(|key| each(Found::Key(key, KeyStatus::default()))))
+        Ok(true)
     }
 
     /// Returns the matching locks that have a helper key among `names`, of a kind in `sides`, such as `token`.
     fn keys_with(&self, sides: &[&str], names: &[Vec<u8>]) -> Vec<Key> {
         let names = names.iter().filter_map(|name| str::from_utf8(name).ok());
         let keys = names.filter_map(|name| sides.iter().find_map(|side| key_of(name, side)));
-        keys.filter(|key| selects(&self.sought, key.as_str())).collect()
+        keys.filter(|key| !self.globs.matching(key.as_str()).is_empty()).collect()
     }
 
     /// Returns the status of each of `keys` that is in use and readable by this user.
@@ -184,14 +195,16 @@ impl<'a> Search<'a> {
             // Fail if MULTI or TIME is denied: the result would silently list only other programs' locks.
             let sees_no_claims =
                 self.wanted != Scope::InUseOrOther && status.as_ref().is_err_and(inspect::lacks_multi_or_time);
-            let mut matching = self.sought.iter_mut().filter(|sought| glob::selects(sought.pattern, key.as_str()));
-            if status.is_ok() {
-                matching.by_ref().for_each(|sought| sought.any_readable = true);
+            let matching = self.globs.matching(key.as_str());
+            for &at in &matching {
+                self.sought[at].any_readable |= status.is_ok();
             }
             match status.map_err(|err| store.client.context(Some(key), Purpose::Inspect).explain(&err, None)) {
                 // Skip a denied key, which may belong to another user.
                 Err(error @ StoreError { kind: Refused, .. }) if !sees_no_claims => {
-                    matching.for_each(|sought| sought.refused = Some(error.clone()));
+                    for at in matching {
+                        self.sought[at].refused = Some(error.clone());
+                    }
                 }
                 Ok(status) if status.is_unknown() => {}
                 status => in_use.push((key.clone(), status?)),
@@ -199,10 +212,6 @@ impl<'a> Search<'a> {
         }
         Ok(in_use)
     }
-}
-
-fn selects(sought: &[Sought<'_>], key: &str) -> bool {
-    sought.iter().any(|sought| glob::selects(sought.pattern, key))
 }
 
 /// Sends one SCAN, and returns the next cursor and the names found. A repeated disconnect is taken to mean that SCAN is
