@@ -20,6 +20,7 @@ pub(crate) mod etcd;
 mod features;
 pub(crate) mod glob;
 pub(crate) mod local;
+mod lockstep;
 mod own_client;
 pub(crate) mod policy;
 pub(crate) mod postgres;

@@ -4,6 +4,7 @@
 //! responses at once, and resumes them after a timeout or a cancel. A blocking client's reader can do neither.
 
 mod decoder;
+mod transcript;
 
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::AsFd;
@@ -15,6 +16,7 @@ use nix::poll::PollFlags;
 use self::decoder::Decoder;
 pub use self::decoder::HttpResponse;
 pub(crate) use self::decoder::LARGEST_BODY;
+pub(crate) use self::transcript::{TaskNeed, Transcript};
 use super::cancel::Cancel;
 use super::dial::{Dialer, Endpoint};
 use super::extended_wait;
@@ -69,6 +71,8 @@ pub struct HttpClient {
     round_trip: Option<Duration>,
     /// The server's clock, estimated from the `Date` headers of its responses.
     pub(crate) clock: ServerClock,
+    /// What answers the calls while a task is played.
+    transcript: Option<Transcript>,
 }
 
 impl HttpClient {
@@ -80,20 +84,18 @@ impl HttpClient {
             authority: authority(host, *port),
             dialer: Dialer::new(Endpoint::Tcp { host: host.clone(), port: *port }, cancel.clone()),
         };
-        Self {
-            members: members.iter().map(origin).collect(),
-            tls,
-            idle: None,
-            round_trip: None,
-            clock: ServerClock::default(),
-        }
+        Self::of(members.iter().map(origin).collect(), tls)
+    }
+
+    fn of(members: Vec<HttpOrigin>, tls: Option<TlsClient>) -> Self {
+        Self { members, tls, idle: None, round_trip: None, clock: ServerClock::default(), transcript: None }
     }
 
     /// A client for the server on a unix socket.
     pub(crate) fn on_socket(path: &Path, cancel: &Cancel) -> Self {
         let dialer = Dialer::new(Endpoint::Unix(path.into()), cancel.clone());
         let origin = HttpOrigin { host: "localhost".into(), authority: "localhost".into(), dialer };
-        Self { members: vec![origin], tls: None, idle: None, round_trip: None, clock: ServerClock::default() }
+        Self::of(vec![origin], None)
     }
 
     /// The same client with other settings for TLS.
@@ -131,12 +133,16 @@ impl HttpClient {
 
     /// Sends a request and reads the whole response before `deadline`. The connection is kept for the next call.
     pub fn call(&mut self, request: &HttpRequest<'_>, deadline: BootInstant) -> Result<HttpResponse, HttpError> {
+        if let Some(transcript) = &mut self.transcript
+            && let member = &self.members[0].authority
+            && let Some(answer) = transcript.answer(request, member).transpose()
+        {
+            return answer.map_err(|cause| HttpError { member: member.clone(), is_sent: true, cause });
+        }
         let stream = self.idle.take().filter(|idle| !idle.is_stale()).map_or_else(|| self.connect(deadline), Ok)?;
         let sent = BootInstant::now();
         let mut exchange = self.send(stream, request, deadline).map_err(|err| self.failed(err, true))?;
-        let response = exchange.read(|decoder| Ok(decoder.take_response()));
-        let response = response.and_then(|whole| whole.ok_or_else(|| exchange.error(Abort::Late.into())));
-        let response = response.map_err(|error| self.failed(error.cause, true))?;
+        let response = exchange.whole_response().map_err(|err| self.failed(err, true))?;
         let received = BootInstant::now();
         self.round_trip = Some(received.since(sent));
         if let Some(date_ms) = date_ms(&response) {
@@ -238,6 +244,12 @@ impl Exchange {
     pub fn line(&mut self, deadline: BootInstant) -> Result<Option<Vec<u8>>, HttpError> {
         self.stream.listen_until(deadline);
         self.read(Decoder::take_line)
+    }
+
+    /// Reads the response by the stream's deadline.
+    fn whole_response(&mut self) -> io::Result<HttpResponse> {
+        let response = self.read(|decoder| Ok(decoder.take_response())).map_err(|error| error.cause)?;
+        response.ok_or_else(|| Abort::Late.into())
     }
 
     fn read<T>(&mut self, take: fn(&mut Decoder) -> io::Result<Option<T>>) -> Result<Option<T>, HttpError> {

@@ -172,11 +172,19 @@ pub trait Backend: Locking + Records + Transfers {
     }
 }
 
-/// Sends several renewals and releases in one round trip.
+/// Sends several renewals and releases in a few round trips.
 pub trait Batches {
-    /// Applies the requests in order. An `Err` applies to the whole batch. A request whose outcome is `None` was not
-    /// executed, and must be sent alone.
+    /// Applies the requests. An `Err` applies to the whole batch. A request whose outcome is `None` was not executed,
+    /// and must be sent alone. One that has failed may be repeated.
+    ///
+    /// While the store answers, each further step may get a new timeout of the same length.
     fn apply_all(&mut self, batch: &[OpRequest<'_>], deadline: BootInstant) -> StoreResult<Vec<Option<Outcome>>>;
+
+    /// Whether a batch keeps its order and ends by its deadline, as the claims of a run need. If not, it is only for
+    /// the claims that `acquire` has left.
+    fn suits_runs(&self) -> bool {
+        false
+    }
 }
 
 /// Detects through the kernel that a claim's processes are dead. Each process keeps a copy of a descriptor, and the
@@ -227,6 +235,13 @@ pub trait Repairs {
 pub trait Voter {
     /// Applies `op` as part of a quorum. A recently restarted server fails with [`Recovery::SitOut`].
     fn vote(&mut self, key: &Key, op: &Op, ballot: &Ballot, deadline: BootInstant) -> Outcome;
+
+    /// Like [`Self::vote`] for several renewals and releases, in one round trip.
+    fn vote_on_all(
+        &mut self,
+        votes: &[(Key, Op, Ballot)],
+        deadline: BootInstant,
+    ) -> StoreResult<Vec<StoreResult<OpResult>>>;
 
     /// Returns a lower bound on the uptime of the server of `key`, or `None` if the server does not report it.
     fn uptime(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<Duration>>;

@@ -7,6 +7,7 @@
 //! `inspect` and the end of `--hold-at-least` use the hosts' clocks; exclusion does not. To `consul lock`, a key kept
 //! by `--hold-at-least` stays held twice as long, and for at least 20 seconds.
 
+mod batch;
 mod bulk;
 mod client;
 mod doctor;
@@ -48,6 +49,8 @@ struct Consul {
     unanswered: Duration,
     /// How long the most recent waiter may sleep before its next acquire request.
     poll_interval: Duration,
+    /// When the current batch began. Its renewals store this time, so that their replays make the same requests.
+    batch_began_ms: Option<u64>,
 }
 
 /// What this process remembers of a claim between operations.
@@ -79,6 +82,7 @@ impl Consul {
             claims: HashMap::new(),
             unanswered: Duration::ZERO,
             poll_interval: POLL_INTERVAL,
+            batch_began_ms: None,
         }
     }
 

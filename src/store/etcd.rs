@@ -5,6 +5,7 @@
 //! what was read, so that a delayed write changes nothing.
 
 mod alarm;
+mod batch;
 mod bulk;
 mod client;
 mod doctor;

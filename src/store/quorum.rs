@@ -234,7 +234,7 @@ impl Backend for Quorum {
     }
 
     fn batches(&mut self) -> Option<&mut dyn Batches> {
-        None
+        self.contenders.is_empty().then_some(self)
     }
 
     fn liveness(&mut self) -> Option<&mut dyn Liveness> {

@@ -25,7 +25,9 @@ mod writer;
 pub(crate) use self::name::RecordName;
 pub(crate) use self::recorded::Recorded;
 use super::bulk::BulkValues;
-use super::{ClaimOutcome, KeyStatus, Locking, Obstacle, PastClaim, Recovers, SearchQuery, StoreResult, Visit};
+use super::{
+    Batches, ClaimOutcome, KeyStatus, Locking, Obstacle, PastClaim, Recovers, SearchQuery, StoreResult, Visit,
+};
 use crate::claim::{ClaimId, Entry};
 use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
@@ -188,6 +190,12 @@ pub(crate) trait RecordStore: Locking {
     /// Takes the holders that the last operation found expired. Empty if the store does not report expiries.
     fn take_losses(&mut self) -> Vec<Entry> {
         Vec::new()
+    }
+
+    /// Returns access to batches, which log nothing themselves. They must leave out an operation that finds expired
+    /// holders, since [`Self::take_losses`] does not tell their key.
+    fn batches(&mut self) -> Option<&mut dyn Batches> {
+        None
     }
 
     fn recovers(&mut self) -> Option<&mut dyn Recovers> {

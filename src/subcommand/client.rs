@@ -60,7 +60,7 @@ pub(super) struct RetryingClient<'a> {
     pub(super) audit: &'a Audit,
     pub(super) cancel: Cancel,
     pub(super) logger: Logger,
-    /// `--store-timeout`, until [`RetryingClient::failed`] shortens it.
+    /// `--store-timeout`, until [`RetryingClient::go_on_after`] shortens it.
     timeout: Duration,
     /// Whether the last reply was slow. The next request then starts with the full timeout instead of a short attempt.
     is_slow: bool,
@@ -152,7 +152,7 @@ impl<'a> RetryingClient<'a> {
         result
     }
 
-    /// Sends several `requests` in one round trip, if the store can. Returns what is known of each. One without an
+    /// Sends several `requests` in a few round trips, if the store can. Returns what is known of each. One without an
     /// outcome was not executed, and one with an error may be repeated.
     pub(super) fn apply_together(&mut self, requests: &[OpRequest<'_>]) -> Vec<Option<Outcome>> {
         let unsent = || vec![None; requests.len()];
@@ -172,16 +172,22 @@ impl<'a> RetryingClient<'a> {
         outcomes
     }
 
-    /// Logs that `subcommand` failed for `key` and returns the code, so that the caller can go on with its other keys.
-    /// Passes on an error that is not about the key: an interrupt, or a usage error.
-    pub(super) fn failed(&mut self, subcommand: &str, key: &Key, error: anyhow::Error) -> anyhow::Result<ExitKind> {
-        let code = ExitKind::of(&error);
-        match code {
+    /// Prepares to go on with other keys after `error`, and returns it. Fails with an error that is not about one key:
+    /// an interrupt, or a usage error.
+    pub(super) fn go_on_after(&mut self, error: anyhow::Error) -> anyhow::Result<anyhow::Error> {
+        match ExitKind::of(&error) {
             ExitKind::Interrupted | ExitKind::Usage => return Err(error),
             // Shorten the timeout: the other keys may be on healthy servers, but must not each wait for a dead store.
             ExitKind::Unavailable | ExitKind::Os => self.timeout = self.timeout.min(timing::LONGEST_TRY),
             _ => {}
         }
+        Ok(error)
+    }
+
+    /// Logs that `subcommand` failed for `key` and returns the code, so that the caller can [go on](Self::go_on_after).
+    pub(super) fn failed(&mut self, subcommand: &str, key: &Key, error: anyhow::Error) -> anyhow::Result<ExitKind> {
+        let error = self.go_on_after(error)?;
+        let code = ExitKind::of(&error);
         self.logger.log(&Notice::Claim(key.as_str(), ClaimNotice::Failed { subcommand, why: &format!("{error:#}") }));
         Ok(code)
     }

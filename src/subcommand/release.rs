@@ -79,21 +79,19 @@ pub(crate) fn release(settings: &Settings, claims: &ClaimList, wait: Option<Dura
         let mut closed = Vec::new();
         for claim in claims {
             match claim.close(&mut client, &mut statuses, &files) {
-                Ok(closing) => closed.push((claim, closing)),
-                Err(error) => {
-                    let result = ClaimResult::failed(&mut client, "release", claim.key, error)?;
-                    worst = worst.max(result.finish(&client, claim.key, claim.id));
-                }
+                Ok(closing) => closed.push((claim, Ok(closing))),
+                Err(error) => closed.push((claim, Err(client.go_on_after(error)?))),
             }
         }
 
-        let requests = closed.iter().filter_map(|(claim, closing)| closing.request(claim.key));
+        let requests = closed.iter().filter_map(|(claim, closing)| closing.as_ref().ok()?.request(claim.key));
         let mut outcomes = client.apply_together(&requests.collect::<Vec<_>>()).into_iter();
         for (claim, closing) in closed {
-            let outcome = closing.request(claim.key).and_then(|_| outcomes.next()?);
-            let result = claim
-                .release(&mut client, &closing, outcome)
-                .or_else(|error| ClaimResult::failed(&mut client, "release", claim.key, error))?;
+            let result = closing.and_then(|closing| {
+                let outcome = closing.request(claim.key).and_then(|_| outcomes.next()?);
+                claim.release(&mut client, &closing, outcome)
+            });
+            let result = result.or_else(|error| ClaimResult::failed(&mut client, "release", claim.key, error))?;
             released.extend(result.is_released().then_some(claim));
             worst = worst.max(result.finish(&client, claim.key, claim.id));
         }

@@ -79,7 +79,7 @@ fn layer(module: &str) -> usize {
 
 /// The store that a module belongs to. No store may use another.
 fn store_of(module: &str) -> Option<&str> {
-    const SHARED: [&str; 15] = [
+    const SHARED: [&str; 16] = [
         "access",
         "backend",
         "bulk",
@@ -88,6 +88,7 @@ fn store_of(module: &str) -> Option<&str> {
         "error",
         "features",
         "glob",
+        "lockstep",
         "own_client",
         "policy",
         "records",

@@ -1,6 +1,6 @@
 //! What is particular to etcd. `scripts/etcd.sh` runs this on other versions, with the long forms.
 
-mod access;
+pub(super) mod access;
 mod clients;
 mod cluster;
 mod data;

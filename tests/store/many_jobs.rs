@@ -53,9 +53,7 @@ fn a_hundred_jobs_take_thirty_round_trips<P: TestStore>(fixture: &Fixture<P>) {
     let _holder = acquire(url, running, 1 << 34, LONG_MS);
     let held = || BTreeSet::from_iter(fixture.keys());
     kit::until("only the running jobs hold", || held() == running.iter().map(Key::to_string).collect());
-    // etcd tells what is left of only one lease at a time.
-    let leases = if url.starts_with("etcd") { running.len() as u64 } else { 0 };
-    assert_round_trips(fixture, MOST_ROUND_TRIPS + leases);
+    assert_round_trips(fixture, MOST_ROUND_TRIPS);
     assert_read_alike(url, &jobs);
 }
 

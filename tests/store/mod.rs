@@ -5,6 +5,7 @@
 #[macro_use]
 mod support;
 
+mod batches;
 mod connection;
 mod consul;
 mod crowds;

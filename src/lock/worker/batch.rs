@@ -27,7 +27,8 @@ impl StoreWorker {
     /// Returns whether the next requests may be batched. If so and a renewal is due, brings nearly due renewals
     /// forward.
     pub(super) fn prepare_batch(&mut self, now: BootInstant, connection: &ConnectionState) -> bool {
-        let is_batching = self.claims.len() > 1 && self.may_batch && connection.is_up && self.store.batches().is_some();
+        let has_batches = self.store.batches().is_some_and(|batches| batches.suits_runs());
+        let is_batching = self.claims.len() > 1 && self.may_batch && connection.is_up && has_batches;
         if is_batching && self.claims.iter().any(|claim| claim.claimant.is_renewal_due(now)) {
             self.claims.iter_mut().for_each(|claim| claim.claimant.renew_early(now));
         }

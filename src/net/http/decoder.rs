@@ -68,6 +68,16 @@ impl Decoder {
             self.closes = true;
         }
         self.unparsed.extend(bytes);
+        self.parse()
+    }
+
+    /// Goes on to the next response on the connection, whose first bytes may have come with the last.
+    pub(super) fn begin_next(&mut self) -> io::Result<()> {
+        self.next = Framing::Head;
+        self.parse()
+    }
+
+    fn parse(&mut self) -> io::Result<()> {
         while let Some((count, next)) = self.step()? {
             self.unparsed.drain(..count);
             self.next = next;
@@ -149,6 +159,11 @@ impl Decoder {
             None if body.is_empty() => Err(closed()),
             None => Ok(Some(mem::take(body))),
         }
+    }
+
+    /// Whether the server closes the connection after the response.
+    pub(super) fn closes(&self) -> bool {
+        self.closes
     }
 
     /// Whether the connection can carry another request after the response.

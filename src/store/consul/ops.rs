@@ -37,6 +37,7 @@ impl Consul {
             id,
             is_release: intent == Intent::Release,
             poll_interval: &mut self.poll_interval,
+            batch_began_ms: self.batch_began_ms,
             began: BootInstant::now(),
             deadline,
         };
@@ -77,6 +78,7 @@ struct ClaimOperation<'a> {
     id: ClaimId,
     is_release: bool,
     poll_interval: &'a mut Duration,
+    batch_began_ms: Option<u64>,
     began: BootInstant,
     deadline: BootInstant,
 }

@@ -8,7 +8,7 @@ use crate::clock::{BootInstant, ServerClock, wall_ms};
 use crate::key::Key;
 use crate::store::bulk::BulkValues;
 use crate::store::records::{Leaves, Record, RecordChange, RecordName, RecordStore};
-use crate::store::{BackendUrl as _, ClaimOutcome, KeyStatus, PastClaim, SearchQuery, StoreResult, Visit};
+use crate::store::{BackendUrl as _, Batches, ClaimOutcome, KeyStatus, PastClaim, SearchQuery, StoreResult, Visit};
 
 impl Consul {
     fn for_records<T>(&mut self, request: impl FnOnce(&mut Client) -> StoreResult<T>) -> StoreResult<T> {
@@ -99,6 +99,10 @@ impl RecordStore for Consul {
 
     fn trace(&mut self, claim: PastClaim<'_>, deadline: BootInstant) -> StoreResult<Option<ClaimOutcome>> {
         super::history::outcome(&mut self.client, claim.key, claim.id, claim.grant, deadline)
+    }
+
+    fn batches(&mut self) -> Option<&mut dyn Batches> {
+        self.claims.is_empty().then_some(self)
     }
 
     fn record_path(&self, name: &RecordName) -> String {

@@ -9,7 +9,7 @@ use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
 use crate::store::bulk::BulkValues;
 use crate::store::records::{Leaves, Record, RecordChange, RecordName, RecordStore};
-use crate::store::{ClaimOutcome, KeyStatus, PastClaim, SearchQuery, StoreResult, Visit};
+use crate::store::{Batches, ClaimOutcome, KeyStatus, PastClaim, SearchQuery, StoreResult, Visit, lockstep};
 
 impl Etcd {
     pub(super) fn for_records<T>(&mut self, request: impl FnOnce(&mut Client) -> StoreResult<T>) -> StoreResult<T> {
@@ -75,9 +75,10 @@ impl RecordStore for Etcd {
     fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
         let allowed = deadline.left();
         let listings = self.listings(keys, deadline)?;
-        let status =
-            |listing: Option<Listing>| listing.map(|it| self.status_of(&it, BootInstant::now() + allowed)).transpose();
-        listings.into_iter().map(status).collect()
+        let status = |store: &mut Self, listing: &Option<Listing>, deadline| {
+            listing.as_ref().map(|listing| store.status_of(listing, deadline)).transpose()
+        };
+        lockstep::run(self, &listings, allowed, status).into_iter().collect()
     }
 
     fn holders_in_bulk(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<ClaimId>>> {
@@ -123,6 +124,10 @@ impl RecordStore for Etcd {
 
     fn trace(&mut self, claim: PastClaim<'_>, deadline: BootInstant) -> StoreResult<Option<ClaimOutcome>> {
         self.outcome(claim.key, claim.id, claim.grant, deadline)
+    }
+
+    fn batches(&mut self) -> Option<&mut dyn Batches> {
+        self.claims.is_empty().then_some(self)
     }
 
     fn record_path(&self, name: &RecordName) -> String {

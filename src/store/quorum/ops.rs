@@ -1,5 +1,6 @@
 //! Acquire, renew, release and revoke on a quorum.
 
+mod batch;
 mod rounds;
 
 use std::time::Duration;
@@ -17,21 +18,32 @@ use crate::store::{Ballot, Intent, Locking as _, MissingFeature, OpRequest, Reco
 use crate::text::short;
 use crate::timing;
 
+/// Returns the ballot of a request that ends a claim.
+fn ballot_of_end(OpRequest { note, intent, .. }: OpRequest<'_>) -> Ballot {
+    Ballot { note: note.cloned(), is_append: intent == Intent::Append, ..Ballot::default() }
+}
+
 impl Quorum {
+    /// Fails if `op` asks for a lease or a limit that a quorum cannot grant.
+    fn check_claim(&self, op: &Op) -> StoreResult<()> {
+        let (Op::Acquire(AcquireRequest { limit, ttl_ms, .. }) | Op::Renew(RenewRequest { limit, ttl_ms, .. })) = *op
+        else {
+            return Ok(());
+        };
+        let ttl = Duration::from_millis(ttl_ms).max(timing::LEAST_TTL);
+        let refusal = self.features().refusal(Requirement::Claim { limit, ttl, detached: false, replicas: 0 });
+        refusal.map_or(Ok(()), |why| Err(Config.error(format!("{}: {why}", self.url))))
+    }
+
     /// Runs the operation on a majority. Sets `recovery` if it fails only because restarted servers may not vote yet.
     pub(super) fn operate(
         &mut self,
-        OpRequest { key, op, note, intent, .. }: OpRequest<'_>,
+        request: OpRequest<'_>,
         recovery: &mut Option<Recovery>,
         deadline: BootInstant,
     ) -> StoreResult<OpResult> {
-        if let Op::Acquire(AcquireRequest { limit, ttl_ms, .. }) | Op::Renew(RenewRequest { limit, ttl_ms, .. }) = *op {
-            let ttl = Duration::from_millis(ttl_ms).max(timing::LEAST_TTL);
-            if let Some(why) = self.features().refusal(Requirement::Claim { limit, ttl, detached: false, replicas: 0 })
-            {
-                return Err(Config.error(format!("{}: {why}", self.url)));
-            }
-        }
+        let OpRequest { key, op, note, .. } = request;
+        self.check_claim(op)?;
         let pool = self.pool()?;
         let id = op.id();
         let result = match op {
@@ -47,8 +59,7 @@ impl Quorum {
             Op::Amend(_) => pool.amend(key, op, deadline).map(OpResult::Renew),
             _ => {
                 let is_own = self.contenders.remove(&(key.clone(), id)).is_some();
-                let ballot = Ballot { note: note.cloned(), is_append: intent == Intent::Append, ..Ballot::default() };
-                pool.end(key, &(op.clone(), ballot), is_own, deadline)
+                pool.end(key, &(op.clone(), ballot_of_end(request)), is_own, deadline)
             }
         };
         // Skip the warning about dead servers: the error names them, and they may be back once a majority answers.
@@ -92,8 +103,12 @@ impl Quorum {
     }
 
     fn contender(&mut self, key: &Key, id: ClaimId) -> &mut Contender {
-        let sit_out = self.url.max_ttl.unwrap_or_default();
-        self.contenders.entry((key.clone(), id)).or_insert_with(|| Contender::new(sit_out, BootInstant::now()))
+        let new = self.new_contender();
+        self.contenders.entry((key.clone(), id)).or_insert(new)
+    }
+
+    fn new_contender(&self) -> Contender {
+        Contender::new(self.url.max_ttl.unwrap_or_default(), BootInstant::now())
     }
 
     /// Returns the error messages that explain why a quorum supports neither permits nor leases over its maximum ttl.

@@ -6,6 +6,8 @@
 //! - A revocation is written before it takes effect, since the claim's owner looks for it at once.
 //! - Now and then a claim compacts the log and sweeps the store, once its run holds nothing any more.
 
+mod batch;
+
 use std::collections::HashMap;
 use std::time::Duration;
 
@@ -72,6 +74,11 @@ impl ClaimLog {
         self.writer.unlogged.grant = Some(OpenRun::new(LogEntry { at_ms, ..grant }, at_ms + left_ms));
     }
 
+    /// Queues an end that [is logged ahead](is_logged_ahead).
+    fn end_ahead(&mut self, request: OpRequest<'_>, at_ms: u64) {
+        self.end(request, request.intent != Intent::ForceRelease, at_ms);
+    }
+
     /// Queues the claim's end for the log, once.
     /// `gives_up` means that the claim held the key and releases it voluntarily.
     fn end(&mut self, OpRequest { op, note, .. }: OpRequest<'_>, gives_up: bool, at_ms: u64) {
@@ -93,11 +100,14 @@ pub(crate) struct Recorded {
     claims: HashMap<(Key, ClaimId), ClaimLog>,
     /// How far each `--supersede` claim has got in registering as the newest.
     arrivals: HashMap<ClaimId, Arrival>,
+    /// The random number for a sweep that is to follow the current request. A batch thus sweeps only once.
+    due_sweep: Option<usize>,
 }
 
 impl Recorded {
     pub(crate) fn new(store: impl RecordStore + 'static, options: &Options) -> Self {
-        Self { store: Box::new(store), retention: options.log, claims: HashMap::new(), arrivals: HashMap::new() }
+        let retention = options.log;
+        Self { store: Box::new(store), retention, claims: HashMap::new(), arrivals: HashMap::new(), due_sweep: None }
     }
 
     fn store_supersedes(&self) -> bool {
@@ -200,7 +210,7 @@ impl Recorded {
         if self.is_holding() { deadline.min(latest) } else { latest }
     }
 
-    /// Logs the end of a claim, and occasionally compacts the log and sweeps the store. Returns a warning, if any.
+    /// Logs the end of a claim, and occasionally compacts the log and plans a sweep. Returns a warning, if any.
     fn conclude(&mut self, mut claim: ClaimLog, request: OpRequest<'_>, deadline: BootInstant) -> Option<String> {
         let OpRequest { key, op, note, intent, .. } = request;
         let deadline = self.log_deadline(deadline, BootInstant::now() + timing::LONGEST_TRY);
@@ -240,6 +250,7 @@ impl Recorded {
         } else {
             writer.abandon_end(self.store.as_mut(), deadline)
         };
+        self.sweep_if_due();
 
         let appended = match writer.failure {
             Some(error @ StoreError { kind: Refused, .. }) => Appended::Refused(error),
@@ -249,7 +260,7 @@ impl Recorded {
         Outcome { warning: warning.or(outcome.warning), ..outcome }
     }
 
-    /// Compacts the log and sweeps the store, if the random `id` says so and no claim holds. Returns a warning, if any.
+    /// Compacts the log and plans a sweep, if the random `id` says so and no claim holds. Returns a warning, if any.
     fn tidy(&mut self, key: &Key, id: ClaimId, deadline: BootInstant) -> Option<String> {
         if self.is_holding() || !tidies(id) {
             return None;
@@ -260,8 +271,14 @@ impl Recorded {
             }
             _ => None,
         };
-        let _ = sweep::sweep(self.store.as_mut(), usize::from((id.bits() / TIDY_EVERY).to_le_bytes()[0]));
+        self.due_sweep = Some(usize::from((id.bits() / TIDY_EVERY).to_le_bytes()[0]));
         warning
+    }
+
+    fn sweep_if_due(&mut self) {
+        if let Some(random) = self.due_sweep.take() {
+            let _ = sweep::sweep(self.store.as_mut(), random);
+        }
     }
 
     fn acquire(&mut self, request: OpRequest<'_>, acquire: &AcquireRequest, deadline: BootInstant) -> Outcome {
@@ -299,31 +316,46 @@ impl Recorded {
 
     fn renew(&mut self, request: OpRequest<'_>, renew: &RenewRequest, deadline: BootInstant) -> Outcome {
         let outcome = self.store.apply(request, deadline);
+        self.after_renewal(request.key, renew, outcome, deadline)
+    }
+
+    /// Logs what the `outcome` of a renewal shows.
+    fn after_renewal(&mut self, key: &Key, renew: &RenewRequest, outcome: Outcome, deadline: BootInstant) -> Outcome {
         extended_wait::end_unless_needed();
-        self.log_losses(request.key, deadline);
+        self.log_losses(key, deadline);
         if let Ok(OpResult::Renew(RenewResult::Renewed { left_ms, restored: true })) = outcome.result {
-            let mut claim = self.take_claim(request.key, renew.id);
+            let mut claim = self.take_claim(key, renew.id);
             let entry = entry(LogEvent::Restored, renew.id, renew.limit, renew.token, &renew.metadata);
             let unproven = (outcome.recovery == Some(Recovery::UnprovenReclaim)).then(|| LogEntry::UNPROVEN.into());
             claim.grant(LogEntry { outcome: unproven, ..entry }, left_ms, time::now_ms(self.store.as_ref()));
-            self.claims.insert((request.key.clone(), renew.id), claim);
+            self.claims.insert((key.clone(), renew.id), claim);
         }
         outcome
     }
 
     /// Releases, finishes or revokes a claim.
     fn end(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
-        let OpRequest { key, op, note, intent, .. } = request;
-        let mut claim = self.take_claim(key, op.id());
-        let is_revocation = intent == Intent::ForceRelease;
-        let has_held = claim.is_granted || note.is_some_and(|note| note.held_ms.is_some() && !note.is_step());
-        if has_held || is_revocation {
-            claim.end(request, !is_revocation, time::now_ms(self.store.as_ref()));
+        let mut claim = self.take_claim(request.key, request.op.id());
+        if is_logged_ahead(&claim, request) {
+            claim.end_ahead(request, time::now_ms(self.store.as_ref()));
             extended_wait::with_half(|| {
                 claim.flush_ahead(self.store.as_mut(), BootInstant::now() + deadline.left() / 2);
             });
         }
-        let mut outcome = self.store.apply(request, deadline);
+        let outcome = self.store.apply(request, deadline);
+        self.after_end(claim, request, outcome, deadline)
+    }
+
+    /// Logs what is left to log once the request that ends `claim` has its `outcome`.
+    fn after_end(
+        &mut self,
+        mut claim: ClaimLog,
+        request: OpRequest<'_>,
+        mut outcome: Outcome,
+        deadline: BootInstant,
+    ) -> Outcome {
+        let OpRequest { key, op, intent, .. } = request;
+        let is_revocation = intent == Intent::ForceRelease;
         extended_wait::end_unless_needed();
         self.log_losses(key, deadline);
         // Date the end of a claim that never held only now, since this reply may be the first with the store's time.
@@ -337,6 +369,12 @@ impl Recorded {
         }
         outcome
     }
+}
+
+/// Whether the end of `claim` is logged before `request` is sent: it has held, or is being revoked.
+fn is_logged_ahead(claim: &ClaimLog, OpRequest { note, intent, .. }: OpRequest<'_>) -> bool {
+    let has_held = claim.is_granted || note.is_some_and(|note| note.held_ms.is_some() && !note.is_step());
+    has_held || intent == Intent::ForceRelease
 }
 
 /// The finding about a login that may not write the log. That is a problem, unless the settings turn the log off.
@@ -377,7 +415,7 @@ impl Locking for Recorded {
     }
 
     fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
-        match request.op {
+        let outcome = match request.op {
             Op::Acquire(acquire) if self.retention.entries == 0 => self.contend(request, acquire, deadline),
             Op::Renew(renew) if renew.is_announcement() && !self.store_supersedes() => {
                 self.announce(request, &renew.metadata, deadline)
@@ -387,7 +425,9 @@ impl Locking for Recorded {
             Op::Renew(renew) => self.renew(request, renew, deadline),
             Op::Amend(_) => self.store.apply(request, deadline),
             Op::Release { .. } | Op::Finish { .. } | Op::Revoke { .. } => self.end(request, deadline),
-        }
+        };
+        self.sweep_if_due();
+        outcome
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
@@ -546,7 +586,8 @@ impl Backend for Recorded {
     }
 
     fn batches(&mut self) -> Option<&mut dyn Batches> {
-        None
+        self.store.batches()?;
+        Some(self)
     }
 
     fn liveness(&mut self) -> Option<&mut dyn Liveness> {

@@ -42,12 +42,25 @@ impl LogWriter {
         }
     }
 
-    /// Stores the buffered entries as one item. Its name is a hash of its content, so a retry creates no duplicate.
-    fn append(&mut self, store: &mut dyn RecordStore, deadline: BootInstant) -> StoreResult<()> {
+    /// Returns the change that stores the buffered entries as one item. Its name is a hash of its content, so a retry
+    /// creates no duplicate.
+    pub(super) fn change(&self, store: &dyn RecordStore) -> RecordChange {
         let value = self.unlogged.encode();
         let hash = policy::fnv1a(value.iter().copied().map(u64::from));
         let name = RecordName::in_log(&spelling(store, &self.key), &format!("{ITEM}{:012x}", hash >> 16));
-        let change = [RecordChange::put(name.clone(), ABSENT, value)];
+        RecordChange::put(name, ABSENT, value)
+    }
+
+    /// Notes that the buffered entries are stored as the item `name`.
+    pub(super) fn note_written(&mut self, name: RecordName) {
+        self.unlogged = Item::empty(self.unlogged.bounds);
+        self.written = Some(name);
+        self.failure = None;
+    }
+
+    fn append(&mut self, store: &mut dyn RecordStore, deadline: BootInstant) -> StoreResult<()> {
+        let change = [self.change(store)];
+        let name = change[0].name.clone();
         loop {
             // If the write failed and the item is absent, retry: ZooKeeper may have just removed the empty folder.
             let is_stored = store.commit(&change, deadline)? || store.read_record(&name, deadline)?.version != ABSENT;
@@ -55,8 +68,7 @@ impl LogWriter {
                 break;
             }
         }
-        self.unlogged = Item::empty(self.unlogged.bounds);
-        self.written = Some(name);
+        self.note_written(name);
         Ok(())
     }
 

@@ -8,6 +8,7 @@
 //! `SENTINEL FAILOVER` does not pause the old master, so for some seconds there are two, and no lock is requested while
 //! a sentinel reports a failover. A plain `CLUSTER FAILOVER` pauses the old master, and loses nothing.
 
+mod batch;
 mod bulk;
 mod confirm;
 mod direct;

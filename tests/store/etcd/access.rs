@@ -7,7 +7,7 @@ use super::Fixture;
 use crate::store::support::StoreExt as _;
 
 /// User `app` may use the keys that begin with `job`.
-pub(super) fn enable_logins(etcd: &Etcd) {
+pub(in crate::store) fn enable_logins(etcd: &Etcd) {
     let root = ["user add root:root", "role add root", "user grant-role root root"];
     let app = ["user add app:hunter2", "role add app", "role grant-permission app --prefix readwrite job"];
     for line in root.into_iter().chain(app).chain(["user grant-role app app", "auth enable"]) {

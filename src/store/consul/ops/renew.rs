@@ -21,7 +21,7 @@ impl ClaimOperation<'_> {
             let grows = ttl_ms > holder.claim.ttl_ms;
             let left_ms = ttl_ms.max(holder.claim.ttl_ms);
             holder.claim.ttl_ms = left_ms;
-            holder.claim.until_ms = wall_ms().saturating_add(left_ms);
+            holder.claim.until_ms = self.batch_began_ms.unwrap_or_else(wall_ms).saturating_add(left_ms);
             holder.claim.process |= process;
             let is_done = if grows {
                 self.transfer(&tree, holder, left_ms)?

@@ -3,12 +3,14 @@
 use redis::Value;
 
 use super::envelope_of;
-use crate::claim::Op;
+use crate::claim::{Op, OpResult};
 use crate::clock::BootInstant;
+use crate::key::Key;
 use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::claims::is_leased;
-use crate::store::{OpRequest, Outcome, StoreResult};
+use crate::store::redis::script::Call;
+use crate::store::{Ballot, OpRequest, Outcome, StoreResult};
 
 impl Redis {
     /// Runs `batch` in one round trip, for [`Batches::apply_all`](crate::store::Batches::apply_all). An operation that
@@ -52,6 +54,35 @@ impl Redis {
         self.replicate_leases(batch, &mut results, deadline);
         if let Some(id) = swept_for {
             self.sweep_sometimes(id, deadline);
+        }
+        Ok(results)
+    }
+
+    /// Runs `votes` in one round trip, as one server of a quorum. A vote that gets an error reply is repeated alone.
+    pub(in crate::store::redis) fn vote_together(
+        &mut self,
+        votes: &[(Key, Op, Ballot)],
+        deadline: BootInstant,
+    ) -> StoreResult<Vec<StoreResult<OpResult>>> {
+        let calls: Vec<_> = votes.iter().map(|(key, op, ballot)| self.prepare_vote(key, op, ballot)).collect();
+        let values = self.client.request((Purpose::Change, None), deadline, |connection| {
+            // The first call loads the script, since a quorum does not wait long for a server that lacks it.
+            let command = |(at, call): (usize, &Call)| match call.over(connection) {
+                call if at == 0 => call.by_text(),
+                call => call.by_name(),
+            };
+            let commands: Vec<_> = calls.iter().enumerate().map(command).collect();
+            connection.pipeline(&commands)
+        })?;
+
+        let mut results = Vec::new();
+        for (((key, op, ballot), call), value) in votes.iter().zip(&calls).zip(values) {
+            results.push(if matches!(value, Value::ServerError(_)) {
+                self.operate_in_quorum(key, op, ballot, deadline).result
+            } else {
+                let value = self.unwrap_reply(key, call, value);
+                self.conclude_vote(key, op, call, Ok(value))
+            });
         }
         Ok(results)
     }

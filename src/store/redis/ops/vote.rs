@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use redis::Value;
 
-use crate::claim::Op;
+use crate::claim::{Op, OpResult};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::StoreErrorKind::{Config, Refused, Unavailable};
@@ -12,7 +12,7 @@ use crate::store::redis::Redis;
 use crate::store::redis::client::reply::{items, text};
 use crate::store::redis::script::Call;
 use crate::store::redis::url::RedisUrl;
-use crate::store::{Ballot, Outcome, Recovery, StoreError};
+use crate::store::{Ballot, Outcome, Recovery, StoreError, StoreResult};
 use crate::text::{quoted, short};
 
 /// The reply status of a server that declines to vote because it has just started.
@@ -56,15 +56,30 @@ impl Redis {
         ballot: &Ballot,
         deadline: BootInstant,
     ) -> Outcome {
-        let call = Call::of_ballot(key, op, ballot).logging(self.retention, ballot.note.as_ref());
+        let call = self.prepare_vote(key, op, ballot);
         let value = self.call(key, op, &call, deadline);
         let sits_out = value.as_ref().is_ok_and(|value| items(value).first().and_then(text).as_deref() == Some(YOUNG));
-        let result = value.and_then(|value| self.decode(op, &value)).map(|(_, reply, _)| reply.result);
-        self.record_result(key, op, &call, &result);
+        let result = self.conclude_vote(key, op, &call, value);
         // The votes of a try must be close together in time, so a fold waits for the write-back.
         if !matches!(op, Op::Acquire(_)) {
             self.fold_after(op, &result, deadline);
         }
         Outcome { recovery: sits_out.then_some(Recovery::SitOut), ..Outcome::new(result, self.connection()) }
+    }
+
+    pub(super) fn prepare_vote(&self, key: &Key, op: &Op, ballot: &Ballot) -> Call {
+        Call::of_ballot(key, op, ballot).logging(self.retention, ballot.note.as_ref())
+    }
+
+    pub(super) fn conclude_vote(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        call: &Call,
+        value: StoreResult<Value>,
+    ) -> StoreResult<OpResult> {
+        let result = value.and_then(|value| self.decode(op, &value)).map(|(_, reply, _)| reply.result);
+        self.record_result(key, op, call, &result);
+        result
     }
 }

@@ -4,7 +4,7 @@ use std::mem;
 use std::time::Duration;
 
 use super::{Router, Trust};
-use crate::claim::{ClaimId, Limit, Op};
+use crate::claim::{ClaimId, Limit, Op, OpResult};
 use crate::clock::{self, BootInstant};
 use crate::job::once::OnceRecord;
 use crate::job::{History, LogEntry, Totals};
@@ -216,7 +216,7 @@ impl Backend for Router {
     }
 
     fn batches(&mut self) -> Option<&mut dyn Batches> {
-        if self.is_cluster() { None } else { Some(self) }
+        Some(self)
     }
 
     fn liveness(&mut self) -> Option<&mut dyn Liveness> {
@@ -237,24 +237,6 @@ impl Backend for Router {
 
     fn shares_keys(&mut self) -> Option<&mut dyn SharesKeys> {
         Some(self)
-    }
-}
-
-impl Batches for Router {
-    fn apply_all(&mut self, batch: &[OpRequest<'_>], deadline: BootInstant) -> StoreResult<Vec<Option<Outcome>>> {
-        let Some(first) = batch.first() else { return Ok(Vec::new()) };
-        self.forget_unconfirmed(batch);
-        let pending: Vec<_> = batch.iter().map(|request| self.pending(*request)).collect();
-        let outcomes = self.route(first.key, deadline, |node| node.operate_together(batch, deadline))?;
-        let mut verdict = None;
-        let mut results = Vec::new();
-        for (pending, outcome) in pending.into_iter().zip(outcomes) {
-            results.push(outcome.map(|outcome| {
-                let result = self.confirmed_with(pending, outcome.result, &mut verdict, deadline);
-                Outcome { result, warning: outcome.warning.or_else(|| self.take_warning()), ..outcome }
-            }));
-        }
-        Ok(results)
     }
 }
 
@@ -281,6 +263,14 @@ impl Voter for Router {
         let node = self.named_node();
         let outcome = node.operate_in_quorum(key, op, ballot, deadline);
         Outcome { pace: node.client.take_pace(), ..outcome }
+    }
+
+    fn vote_on_all(
+        &mut self,
+        votes: &[(Key, Op, Ballot)],
+        deadline: BootInstant,
+    ) -> StoreResult<Vec<StoreResult<OpResult>>> {
+        self.named_node().vote_together(votes, deadline)
     }
 
     fn uptime(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<Duration>> {
