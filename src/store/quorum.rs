@@ -183,6 +183,10 @@ impl Records for Quorum {
         policy::append_by_release(self, key, entry, deadline)
     }
 
+    fn append_all(&mut self, entries: &[(&Key, &LogEntry)], deadline: BootInstant) -> StoreResult<Vec<bool>> {
+        policy::append_all_by_release(self, entries, deadline)
+    }
+
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
         self.read_logs(keys, newest, deadline)
     }

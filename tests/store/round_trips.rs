@@ -40,9 +40,9 @@ macro_rules! on_redis {
 on_record_stores!(a_hundred_jobs_are_moved_and_read_in_bulk);
 
 mod on_redis {
-    use super::a_hundred_jobs_are_moved_and_read_in_bulk;
+    use super::{a_hundred_jobs_are_moved_and_read_in_bulk, a_hundred_jobs_are_retired_in_bulk};
 
-    on_redis!(a_hundred_jobs_are_moved_and_read_in_bulk);
+    on_redis!(a_hundred_jobs_are_moved_and_read_in_bulk a_hundred_jobs_are_retired_in_bulk);
 }
 
 /// A store behind counting proxies.
@@ -295,12 +295,9 @@ fn tab_and_export_find_the_logs_for_a_user_who_may_not_read_locks() {
     assert!(key_lines(&export.stdout)[0]["totals"].is_object(), "{export:?}");
 }
 
-#[test]
-#[ignore = "needs Redis"]
-fn a_hundred_jobs_are_retired_in_bulk() {
-    let fixture = Fixture::single();
+fn a_hundred_jobs_are_retired_in_bulk<P: TestStore>(fixture: &Fixture<P>) {
     kit::log_runs(&fixture.url(), |_| 1);
-    let done = Far::new(&fixture).within(20, 0, &["retire", "*"]);
+    let done = Far::new(fixture).within(20, 0, &["retire", "*"]);
     let jobs: BTreeSet<_> = hundred_jobs().into_iter().collect();
     let expected: Vec<_> = jobs.iter().map(|key| format!("rlock: `{key}`: retired")).collect();
     assert_eq!(done.stderr.lines().collect::<Vec<_>>(), expected);

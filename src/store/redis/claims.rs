@@ -1,6 +1,6 @@
 //! Client-side state of each claim, which decides how the store waits for that claim.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use super::recovery::SEEN_BY_ALL;
 use crate::claim::{AcquireResult, ClaimId, Entry, Limit, Op, OpResult, RenewResult};
@@ -8,14 +8,6 @@ use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::StoreResult;
 use crate::timing;
-
-/// The states of a claim that affect how it waits.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ClaimState {
-    Holds,
-    /// First in the queue, behind another program's lock.
-    BehindForeign,
-}
 
 /// A claim whose last acquire request was answered with its place in the queue.
 struct QueuedClaim {
@@ -30,8 +22,9 @@ struct QueuedClaim {
 /// The claims on one server, as its last replies have shown them.
 #[derive(Default)]
 pub(super) struct Claims {
-    /// The last known state of each claim.
-    states: HashMap<ClaimId, ClaimState>,
+    holding: HashSet<ClaimId>,
+    /// The claims that are first in their queues, behind another program's lock.
+    behind_foreign: HashSet<ClaimId>,
     /// The entry of each holder whose last acquire request or renewal succeeded.
     renewed: HashMap<ClaimId, Entry>,
     /// The claim that is queued. Keys are acquired one by one, so there is at most one.
@@ -41,35 +34,34 @@ pub(super) struct Claims {
 impl Claims {
     /// Updates the claim's state from `result`. Returns false if `result` does not reveal the state.
     pub(super) fn record_state(&mut self, op: &Op, result: &StoreResult<OpResult>) -> bool {
-        let state = match (op, result) {
-            _ if is_leased(op, result) => Some(ClaimState::Holds),
-            (Op::Acquire(_), Ok(OpResult::Acquire(AcquireResult::Waiting { position: 1, count: 0, .. }))) => {
-                Some(ClaimState::BehindForeign)
-            }
-            (Op::Acquire(_), Ok(_)) | (Op::Release { .. }, _) => None,
-            _ => return false,
-        };
-        match state {
-            Some(state) => self.states.insert(op.id(), state),
-            None => self.states.remove(&op.id()),
-        };
+        let holds = is_leased(op, result);
+        if !holds && !matches!((op, result), (Op::Acquire(_), Ok(_)) | (Op::Release { .. }, _)) {
+            return false;
+        }
+        self.forget_state(op.id());
+        if holds {
+            self.holding.insert(op.id());
+        } else if matches!(result, Ok(OpResult::Acquire(AcquireResult::Waiting { position: 1, count: 0, .. }))) {
+            self.behind_foreign.insert(op.id());
+        }
         true
     }
 
     pub(super) fn forget_state(&mut self, id: ClaimId) {
-        self.states.remove(&id);
+        self.holding.remove(&id);
+        self.behind_foreign.remove(&id);
     }
 
     pub(super) fn holds(&self, id: ClaimId) -> bool {
-        self.states.get(&id) == Some(&ClaimState::Holds)
+        self.holding.contains(&id)
     }
 
     pub(super) fn is_behind_foreign(&self, id: ClaimId) -> bool {
-        self.states.get(&id) == Some(&ClaimState::BehindForeign)
+        self.behind_foreign.contains(&id)
     }
 
     pub(super) fn is_any_behind_foreign(&self) -> bool {
-        self.states.values().any(|state| *state == ClaimState::BehindForeign)
+        !self.behind_foreign.is_empty()
     }
 
     /// Stores the claim's `own` entry after a successful request, or forgets the entry if `own` is `None`.
