@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Measures the processor time that waiters cost PostgreSQL, with TLS and SCRAM. Then measures how long a queue takes to
-# drain, with neither. Needs root on Debian.
+# Measures the processor time that waiters cost PostgreSQL, with TLS and SCRAM. Then measures how often a queue logs in
+# while it stands still, and how long it takes to drain, with SCRAM alone. Needs root on Debian.
 #
 #   benches/postgres-waiters.sh [RLOCK]    the default is a build with the profile dist
 set -euo pipefail
@@ -25,7 +25,6 @@ as_postgres() {
 start_server() {
     echo secret >password
     as_postgres "$programs/initdb" -D data --auth scram-sha-256 --pwfile password >/dev/null
-    sed -i '1i hostnossl all all 127.0.0.1/32 trust' data/pg_hba.conf
     as_postgres openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost \
         -keyout data/server.key -out data/server.crt 2>/dev/null
     as_postgres "$programs/pg_ctl" -D data -l log -s -w start \
@@ -82,7 +81,7 @@ queue() {
 
 # drain WAITERS: prints a row of the second table. A run is out of order if one that queued behind it has run before it.
 drain() {
-    local key=queue:$1 claim began began_logins started gives_up=$((SECONDS + LONGEST_WAIT))
+    local key=queue:$1 claim began began_logins standing started gives_up=$((SECONDS + LONGEST_WAIT))
     claim=$("$rlock" acquire -k "$key" --ttl 1h)
     : >served
     for started in $(seq "$1"); do
@@ -92,13 +91,21 @@ drain() {
     done
     queue "$key" >queued
 
+    began_logins=$(logins)
+    sleep $SECONDS_MEASURED
+    standing=$((($(logins) - began_logins) / SECONDS_MEASURED))
+
     began=$EPOCHREALTIME began_logins=$(logins)
     "$rlock" release "$claim"
     wait
-    awk -v waiters="$1" -v began="$began" -v ended="$EPOCHREALTIME" -v logins=$(($(logins) - began_logins)) '
+    awk -v waiters="$1" -v standing=$standing -v began="$began" -v ended="$EPOCHREALTIME" \
+        -v logins=$(($(logins) - began_logins)) '
         NR == FNR { place[$0] = NR; next }
         { served++; if (place[$0] < last) late++; else last = place[$0] }
-        END { printf "| %d | %.1f s | %.1f | %d | %d |\n", waiters, ended - began, logins / waiters, served, late }
+        END {
+            printf "| %d | %d | %.1f s | %.1f | %d | %d |\n",
+                waiters, standing, ended - began, logins / waiters, served, late
+        }
     ' queued served
 }
 
@@ -112,8 +119,8 @@ done
 
 RLOCK_URL+='?sslmode=disable'
 echo
-echo '| waiters | drained in | logins for each waiter | served | out of order |'
-echo '|---|---|---|---|---|'
-for waiters in 50 100 500; do
+echo '| waiters | logins a second before | drained in | logins for each waiter | served | out of order |'
+echo '|---|---|---|---|---|---|'
+for waiters in 50 100 500 1000; do
     drain $waiters
 done

@@ -323,6 +323,8 @@ pub enum Pace {
     LongGrace,
     /// The lease is to be renewed after this long, if that is sooner than usual.
     RenewAfter(Duration),
+    /// The waiter logs out, and the store keeps its place. Its rest does not count against `--store-timeout`.
+    Absent,
 }
 
 impl<T> Outcome<T> {

@@ -5,6 +5,7 @@
 //! transaction or session state is needed between them, so a frozen client blocks nobody, and poolers work.
 //! A waiter far back extends its place in the first request, and sends the second only if more has to change.
 
+mod absence;
 mod acl;
 mod builds;
 mod bulk;
@@ -17,6 +18,7 @@ mod grace;
 mod inspect;
 mod layout;
 mod ops;
+mod place;
 mod plan;
 mod pooler;
 mod records;
@@ -31,9 +33,9 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use self::client::Client;
+use self::place::Place;
 use self::recovery::KnownLease;
 pub(crate) use self::url::{Dialect, PostgresUrl};
-use self::wait::Place;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     ConnectionState, Features, Foreign, KeyStatus, Locking, MissingFeature, OpRequest, Outcome, Pace, Recovers,

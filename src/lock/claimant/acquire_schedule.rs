@@ -46,7 +46,7 @@ pub(super) struct AcquireSchedule {
     /// When acquire requests began to fail because restarted servers of a quorum may not vote yet.
     sit_out_since: Option<BootInstant>,
     /// When the store last deferred the claim because it was at its connection limit or in a long recovery grace.
-    /// Neither counts as an outage.
+    /// Neither counts as an outage. While a waiter rests without a connection, this is the end of that rest.
     deferred_at: BootInstant,
     pace: Option<Pace>,
     /// How many grants arrived too late to be used.
@@ -167,6 +167,7 @@ impl AcquireSchedule {
     /// Ends the rest after a reply. If it has outlasted `--store-timeout` although the store has not `failed`, this run
     /// was asleep or stopped, and the timeout begins anew.
     pub(super) fn end_rest(&mut self, now: BootInstant, failed: bool) {
+        self.deferred_at = self.deferred_at.min(now);
         if mem::take(&mut self.is_resting) && !failed && now >= self.store_timeout_at() {
             self.deferred_at = now;
         }
@@ -228,8 +229,13 @@ impl AcquireSchedule {
         self.is_resting = true;
         self.too_slow = None;
         self.backoff = timing::FIRST_PAUSE;
-        // Repeat the request early enough for the store to answer within `--store-timeout`.
-        let rest = rest.min(self.store_timeout_at().since(now) / 2);
+        let rest = if self.pace == Some(Pace::Absent) {
+            self.deferred_at = now + rest;
+            rest
+        } else {
+            // Repeat the request early enough for the store to answer within `--store-timeout`.
+            rest.min(self.store_timeout_at().since(now) / 2)
+        };
         // Add 1 ms because the store counts whole milliseconds. Otherwise the request could arrive just before the
         // holder's lease expires.
         self.within_wait(now + rest + Duration::from_millis(1))
@@ -312,6 +318,18 @@ mod tests {
             schedule.note_try(idle_at.min(deadline).since(*due));
             *due = if idle_at <= deadline { schedule.queued(idle_at, timing::REFRESH) } else { deadline };
         }
+    }
+
+    #[test]
+    fn an_absence_is_not_shortened_by_the_store_timeout_which_begins_at_its_end() {
+        let began = BootInstant::at(MS(0));
+        let mut schedule = AcquireSchedule { store_timeout: MS(30_000), ..waiter(began) };
+        assert_eq!(schedule.queued(began, MS(45_000)), began + MS(15_001));
+        schedule.note_pace(Some(Pace::Absent), began);
+        assert_eq!(schedule.queued(began, MS(45_000)), began + MS(45_001));
+        assert_eq!(schedule.store_timeout_at(), began + MS(75_000));
+        schedule.end_rest(began + MS(1000), true);
+        assert_eq!(schedule.store_timeout_at(), began + MS(31_000));
     }
 
     #[test]

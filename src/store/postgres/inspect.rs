@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::client::Row;
 use super::first_seen::{self, FirstSeen};
-use super::layout::{CONSTRAINT_ORIGIN, Claim, ClaimRow, Header, INDEX_ORIGIN, NUMBER_LIMIT, Snapshot};
+use super::layout::{CONSTRAINT_ORIGIN, Claim, ClaimRow, Header, INDEX_ORIGIN, Lineup, NUMBER_LIMIT, Snapshot};
 use super::{Postgres, recovery, sql};
 use crate::claim::{ClaimId, Op, State};
 use crate::clock::BootInstant;
@@ -23,7 +23,7 @@ pub(super) fn add(snapshot: &mut Snapshot, row: &Row) -> Option<()> {
     let value = row.bytes(5).ok()?;
     match row.text(0) {
         "clock" => snapshot.now_us = number,
-        "position" => snapshot.position = row.parse(2).ok(),
+        "lineup" => snapshot.lineup = Some(lineup(row)).filter(|_| number > 0),
         "epoch" => snapshot.epoch = Some(number).filter(|began_ms| *began_ms <= snapshot.now_ms()),
         INDEX_ORIGIN => snapshot.origin.indexes = Some(number),
         CONSTRAINT_ORIGIN => snapshot.origin.constraints = Some(number),
@@ -51,6 +51,12 @@ pub(super) fn add(snapshot: &mut Snapshot, row: &Row) -> Option<()> {
         }
     }
     Some(())
+}
+
+/// Reads the row of `sql::lineup`. A claim that has been granted the key since its request counts as the first waiter.
+pub(super) fn lineup(row: &Row) -> Lineup {
+    let until_ms = row.text(3).split(' ').map(|until_ms| until_ms.parse().unwrap_or(0)).collect();
+    Lineup { position: row.parse(2).unwrap_or(0).max(1), until_ms }
 }
 
 pub(super) fn status_of(snapshot: Snapshot) -> KeyStatus {

@@ -146,8 +146,17 @@ pub(super) struct Snapshot {
     pub(super) header: Header,
     pub(super) rows: Vec<ClaimRow>,
     pub(super) newer: Option<Foreign>,
-    /// The requesting claim's position in the whole queue, if the same request has stored its heartbeat.
-    pub(super) position: Option<usize>,
+    /// The requesting claim's view of the whole queue, if the same request has stored its heartbeat.
+    pub(super) lineup: Option<Lineup>,
+}
+
+/// A key's whole queue, as one of its waiters sees it.
+#[derive(Clone, Debug)]
+pub(super) struct Lineup {
+    /// The waiter's position, from 1.
+    pub(super) position: usize,
+    /// When each waiter's place ends, in the order of the queue.
+    pub(super) until_ms: Vec<u64>,
 }
 
 impl Snapshot {

@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use super::layout::{NUMBER_LIMIT, Snapshot};
+use super::layout::{Lineup, NUMBER_LIMIT, Snapshot};
+use super::place::Place;
 use super::plan::{self, Plan};
 use super::recovery::{self, Decision, KnownLease};
-use super::wait::Place;
-use super::{ClaimState, Postgres, client, sql};
+use super::{ClaimState, Postgres, client, inspect, sql};
 use crate::claim::{AcquireResult, ClaimId, Entry, EventKind, Op, OpResult, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
 use crate::net::extended_wait;
 use crate::store::StoreErrorKind::{Config, HostExhausted, ProcessLimit, Unavailable};
 use crate::store::records::ABSENT;
-use crate::store::{Outcome, StoreError, StoreResult, policy};
+use crate::store::{Outcome, Pace, StoreError, StoreResult, policy};
 
 /// How many waiters an operation reads at first. A hand-over needs two: the new holder and the waiter behind it.
 /// If the limit is too low, it is multiplied by `WAITER_LIMIT_FACTOR`.
@@ -89,15 +89,16 @@ impl Postgres {
             let woken = self.to_wake(key, op, &snapshot, &decision);
             let mut commit = sql::commit(self.schema(), key, &plan, op.id(), &woken, by_us);
             let pace = self.protect_lease(&mut commit, op, &decision.applied.result, snapshot.now_ms());
-            let counted = match snapshot.position {
-                Some(position) if plan.is_heartbeat_of(op.id()) => Some(position),
-                _ => self.client.write(&commit, deadline)?.get(1).map(|row| row.parse(0)).transpose()?,
+            let lineup = match &snapshot.lineup {
+                Some(lineup) if plan.is_heartbeat_of(op.id()) => Some(lineup.clone()),
+                _ => self.client.write(&commit, deadline)?.get(1).map(inspect::lineup),
             };
-            if let Some(counted) = counted {
+            if let Some(lineup) = lineup {
                 if let OpResult::Acquire(AcquireResult::Waiting { position, .. }) = &mut decision.applied.result {
-                    *position = counted.max(1);
+                    *position = lineup.position;
                 }
-                self.remember((key, op), &snapshot, &plan, &decision.applied.result, sent);
+                self.remember((key, op), &snapshot, &plan, &lineup, sent);
+                let pace = pace.or(self.offline_place().map(|_| Pace::Absent));
                 self.losses = losses(&snapshot, op, &decision);
                 self.sweep_if_due(op, &snapshot, deadline);
                 let Decision { applied, recovery, .. } = decision;
@@ -180,7 +181,7 @@ impl Postgres {
         (key, op): (&Key, &Op),
         snapshot: &Snapshot,
         plan: &Plan,
-        result: &OpResult,
+        lineup: &Lineup,
         sent: BootInstant,
     ) {
         let id = op.id();
@@ -192,12 +193,8 @@ impl Postgres {
             return;
         }
         let known_lease = claim.holds.clone().map(|entry| KnownLease::of(entry, snapshot, sent));
-        let place = match (result, &claim.waits) {
-            (OpResult::Acquire(AcquireResult::Waiting { position, .. }), Some(waiter)) => {
-                Some(Place::after(before, *position, waiter.limit, (sent, BootInstant::now())))
-            }
-            _ => None,
-        };
+        let is_waiting = claim.waits.is_some() && matches!(op, Op::Acquire(_));
+        let place = is_waiting.then(|| Place::after(before, lineup, snapshot.now_ms(), BootInstant::now()));
         self.claims.insert((key.clone(), id), ClaimState { version, known_lease, place });
     }
 }

@@ -3,6 +3,7 @@
 use std::mem;
 use std::time::Duration;
 
+use super::absence;
 use super::layout::{Header, Snapshot};
 use crate::claim::{AcquireResult, Applied, ClaimOptions, Entry, EventKind, Op, OpResult, RenewResult, State, order};
 use crate::clock::{BootInstant, ms};
@@ -60,6 +61,7 @@ pub(super) fn decide(
     let mut memory = snapshot.header.memory.clone();
     let mut applied = memory.apply(&mut state, op, snapshot.now_us);
     state.queue.extend(hidden.into_iter().filter(|waiter| waiter.id != op.id()));
+    absence::honour(snapshot, op.id(), &mut state);
     if is_in_grace && grants(&applied) {
         return None;
     }

@@ -4,6 +4,7 @@
 //! So a list is sent as one array, and SET and LISTEN never contain variable text.
 
 use std::fmt::Display;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -106,28 +107,43 @@ pub(super) fn snapshot(
     )
 }
 
-/// Returns SQL that extends the place of the waiter `own`, and yields its position as a row of a [`snapshot`].
+/// Returns SQL that extends the place of the waiter `own`, which sends its next request after `absence`.
 ///
 /// It needs no lock on the key. Like any heartbeat it keeps the row's version, so no commit depends on it, and it finds
 /// no row once a commit has granted or ended the claim.
-pub(super) fn heartbeat(schema: &Schema, key: &Key, own: ClaimId) -> String {
-    let waiters = format!("key = {} AND {WAITS}", key_of(key));
+pub(super) fn extend_place(schema: &Schema, key: &Key, own: ClaimId, absence: Duration) -> String {
     format!(
-        "{WITHOUT_SYNC}UPDATE {schema}.rlock_claims own SET until_ms = later_ms, value = decode(replace( \
+        "{WITHOUT_SYNC}UPDATE {schema}.rlock_claims SET until_ms = later_ms, value = decode(replace( \
            encode(value, 'escape'), '\"until_ms\":' || until_ms::text, '\"until_ms\":' || later_ms::text), 'escape') \
-         FROM (SELECT {NOW_US} / 1000 + {}) heartbeat (later_ms) WHERE {waiters} AND claim = '{own}' \
-         RETURNING 'position', '', (SELECT count(*) FROM {schema}.rlock_claims \
-           WHERE {waiters} AND (role, arrival) <= (own.role, own.arrival)); ",
-        ms(timing::HEARTBEAT)
+         FROM (SELECT {NOW_US} / 1000 + {}) heartbeat (later_ms) WHERE key = {} AND {WAITS} AND claim = '{own}'",
+        ms(absence + timing::HEARTBEAT),
+        key_of(key)
+    )
+}
+
+/// Returns SQL that extends the place of the waiter `own`, and yields its [`lineup`] as a row of a [`snapshot`].
+pub(super) fn heartbeat(schema: &Schema, key: &Key, own: ClaimId) -> String {
+    format!("{}; {}; ", extend_place(schema, key, own, Duration::ZERO), lineup(schema, key, own))
+}
+
+/// Returns a query for one row with the position of claim `own`, and the end of each place in the queue.
+/// The position is 0 if the claim does not wait.
+fn lineup(schema: &Schema, key: &Key, own: ClaimId) -> String {
+    let waiters = format!("{schema}.rlock_claims WHERE key = {} AND {WAITS}", key_of(key));
+    format!(
+        "WITH own AS (SELECT role, arrival FROM {waiters} AND claim = '{own}') \
+         SELECT 'lineup', '', count(*) FILTER (WHERE (role, arrival) <= (SELECT role, arrival FROM own)), \
+           string_agg(until_ms::text, ' ' ORDER BY role, arrival) FROM {waiters} AND EXISTS (TABLE own)"
     )
 }
 
 /// Returns SQL that commits `plan` unless the server's time is past `by_us`.
-/// It yields a row on success, and then a row with the queue position of claim `own`.
+/// It yields a row on success, and then the [`lineup`] of claim `own`.
 ///
 /// The first statement locks the key, so the second sees all earlier commits.
 /// A conflict raises no error, since the server would log it.
 pub(super) fn commit(schema: &Schema, key: &Key, plan: &Plan, own: ClaimId, woken: &[ClaimId], by_us: u64) -> String {
+    let lineup = lineup(schema, key, own);
     let key = key_of(key);
     let claims = format!("{schema}.rlock_claims WHERE key = {key}");
     let mut parts =
@@ -160,8 +176,7 @@ pub(super) fn commit(schema: &Schema, key: &Key, plan: &Plan, own: ClaimId, woke
         "{}INSERT INTO {schema}.rlock_keys AS stored VALUES ({key}, 0, {kept}, '{{}}') \
            ON CONFLICT (key) DO UPDATE SET kept_until_ms = {kept} WHERE stored.kept_until_ms < {kept}; \
          WITH {} SELECT (SELECT count(pg_notify(name, '')) FROM unnest('{{{}}}'::text[]) name) FROM ok; \
-         SELECT count(*) FROM {claims} AND {WAITS} \
-           AND (role, arrival) <= (SELECT role, arrival FROM {claims} AND claim = '{own}')",
+         {lineup}",
         if plan.is_durable { "" } else { WITHOUT_SYNC },
         list(parts),
         list(woken.iter().copied().map(channel)),

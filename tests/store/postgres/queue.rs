@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
 
-use kit::{Calls as _, Fate, Proxy, acquire_request, ample, id, key, postgres_url};
+use kit::{Calls as _, Fate, Proxy, acquire_request, after, ample, id, key, postgres_url};
 use rlock::claim::{AcquireRequest, AcquireResult};
 use rlock::store::Backend;
-use rlock::timing::HEARTBEAT;
+use rlock::timing::{HEARTBEAT, WINDOW};
 
 use super::session::Session;
-use super::{Fixture, acl, used};
+use super::{Fixture, acl, connections, used};
 use crate::store::support::StoreExt as _;
 
 /// The last claim, which is at position 10. Claim 1 holds the key.
@@ -112,4 +113,78 @@ fn a_refresh_far_back_finds_a_grant_or_a_removal() {
     expect!(ask(last.as_mut(), LAST), Ok(AcquireResult::Granted { left_ms: 30_000, .. }));
     assert_eq!(ask(removed.as_mut(), LAST + 1), Ok(AcquireResult::Gone));
     assert_eq!(fixture.store.sql(ends), before);
+}
+
+/// Adds copies of the last waiter to the queue, until it has `length` waiters. They are away for 30 s.
+fn lengthen(fixture: &Fixture, length: u128) {
+    let last = id(LAST - 1);
+    fixture.store.sql(&format!(
+        "INSERT INTO rlock.rlock_claims SELECT key, copy, version, role, arrival + nth, until_ms + 30000, \
+           decode(replace(replace(encode(value, 'escape'), claim, copy), until_ms::text, (until_ms + 30000)::text), \
+             'escape') \
+         FROM rlock.rlock_claims, generate_series(1, {}) nth, md5(nth::text) copy WHERE claim = '{last}'",
+        length - (LAST - 2)
+    ));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_last_of_a_thousand_waiters_logs_in_only_to_queue_and_to_leave_at_the_end_of_its_wait() {
+    let fixture = used("");
+    let _others = crowd(&fixture);
+    lengthen(&fixture, 999);
+    let logins = Arc::new(AtomicUsize::new(0));
+    let count = Arc::clone(&logins);
+    let proxy = Proxy::on_requests(fixture.store.port, move |connection, _| {
+        count.fetch_max(connection, Ordering::Relaxed);
+        Fate::Pass
+    });
+    let url = postgres_url(&[proxy.port()]);
+    let began = std::time::Instant::now();
+    fixture.run("job", &["-q", "--wait=8s", "--store-timeout=4s", "true"]).env("RLOCK_URL", url).done().code(75);
+    assert!(began.elapsed().as_secs() < 30, "the wait has outlasted a rest");
+    // A stall of the machine may cost one more connection, which probes the server.
+    assert!((2..=3).contains(&logins.load(Ordering::Relaxed)), "{logins:?}");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_waiter_that_is_away_keeps_its_place_and_then_its_grant() {
+    let fixture = used("");
+    let mut others = crowd(&fixture);
+    let (mut last, cancel) = kit::open(&fixture.url());
+    assert_eq!(last.enqueue("job", LAST), 10);
+    let end_ms = || -> u64 {
+        let query = format!("SELECT until_ms FROM rlock.rlock_claims WHERE claim = '{}'", id(LAST));
+        fixture.store.sql(&query).parse().unwrap()
+    };
+    let usual_ms = end_ms();
+    thread::scope(|scope| {
+        scope.spawn(|| last.wait_for(&key("job"), id(LAST), after(45_000)).unwrap_err());
+        kit::until("the waiter has logged out", || end_ms() > usual_ms && connections(&fixture.store, "true") == 1);
+        cancel.fire();
+    });
+    cancel.clear();
+
+    let return_ms = end_ms() - u64::try_from(HEARTBEAT.as_millis()).unwrap();
+    for claim in (1..LAST).rev() {
+        others.send_release(&key("job"), id(claim), kit::TTL, ample()).unwrap();
+    }
+    assert_eq!(others.enqueue("job", LAST + 1), 1);
+    assert_eq!(end_ms(), return_ms + u64::try_from(WINDOW.as_millis()).unwrap());
+    let granted = last.send_acquire(&key("job"), &acquire_request(LAST, true), ample());
+    expect!(granted, Ok(AcquireResult::Granted { left_ms: 30_000, .. }));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_waiter_that_was_granted_the_key_since_its_refresh_does_not_rest() {
+    let fixture = used("");
+    let mut others = crowd(&fixture);
+    let mut last = kit::open(&fixture.url()).0;
+    assert_eq!(last.enqueue("job", LAST), 10);
+    for claim in (1..LAST).rev() {
+        others.send_release(&key("job"), id(claim), kit::TTL, ample()).unwrap();
+    }
+    last.is_woken("job", LAST);
 }
