@@ -7,6 +7,7 @@
 
 mod absence;
 mod acl;
+mod batch;
 mod builds;
 mod bulk;
 mod catalog;

@@ -60,6 +60,8 @@ macro_rules! over_http {
 
 on_store!(cluster, kit::Cluster, "slow: takes 10 s", [30, 36]);
 on_store!(quorum, kit::Quorum<3>, "needs Redis", [10, 12]);
+on_store!(postgres, kit::PgServer, "needs PostgreSQL", [8, 12], a_connection_may_break_after_any_request);
+on_store!(pooled, kit::Postgres<true>, "needs PostgreSQL and PgBouncer", [8, 12]);
 over_http!(etcd, kit::Etcd, "needs etcd", [12, 22]);
 over_http!(consul, kit::ConsulPrefix, "needs Consul", [14, 18]);
 

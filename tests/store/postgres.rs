@@ -1,6 +1,7 @@
 //! What only PostgreSQL has: libpq's URLs, roles, poolers and standbys.
 
 mod backups;
+mod batches;
 mod failover;
 mod guest;
 mod hardened;

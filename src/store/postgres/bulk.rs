@@ -18,9 +18,17 @@ impl Postgres {
         waiter_limit: usize,
         deadline: BootInstant,
     ) -> StoreResult<BulkValues<Snapshot>> {
-        let statements: Vec<_> =
-            keys.iter().map(|key| sql::snapshot(self.schema(), key, None, waiter_limit, false)).collect();
-        let rows = self.client.read(&statements.join("; "), deadline)?;
+        let queries: Vec<_> = keys.iter().map(|key| self.snapshot_query(key, None, waiter_limit)).collect();
+        self.read_snapshots(&queries, deadline)
+    }
+
+    /// Runs `queries`, each of which yields a snapshot.
+    pub(super) fn read_snapshots(
+        &mut self,
+        queries: &[String],
+        deadline: BootInstant,
+    ) -> StoreResult<BulkValues<Snapshot>> {
+        let rows = self.client.read(&queries.join("; "), deadline)?;
         let decode = |rows: &[_]| {
             let mut snapshot = Snapshot::default();
             rows.iter().try_for_each(|row| add(&mut snapshot, row))?;
@@ -30,7 +38,7 @@ impl Postgres {
         // One damaged row discards every snapshot: it may sort before the row that starts its key's
         // group, so its key is unknown.
         let mut snapshots = snapshots.into_iter().flatten();
-        Ok(keys.iter().map(|_| snapshots.next()).collect())
+        Ok(queries.iter().map(|_| snapshots.next()).collect())
     }
 
     pub(super) fn records_by_prefix(

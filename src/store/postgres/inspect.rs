@@ -70,6 +70,13 @@ pub(super) fn status_of(snapshot: Snapshot) -> KeyStatus {
 }
 
 impl Postgres {
+    /// Returns the query for the rows that `op` needs, with up to `waiter_limit` waiters.
+    pub(super) fn snapshot_query(&self, key: &Key, op: Option<&Op>, waiter_limit: usize) -> String {
+        // An operation that ends a claim also reads the oldest rows of ended claims, to delete any that have expired.
+        let with_ended = matches!(op, Some(Op::Release { .. } | Op::Finish { .. } | Op::Revoke { .. }));
+        sql::snapshot(self.schema(), key, op.map(Op::id), waiter_limit, with_ended)
+    }
+
     /// Reads the rows that `op` needs, with up to `waiter_limit` waiters.
     pub(super) fn snapshot(
         &mut self,
@@ -78,10 +85,8 @@ impl Postgres {
         waiter_limit: usize,
         deadline: BootInstant,
     ) -> StoreResult<Snapshot> {
-        // An operation that ends a claim also reads the oldest rows of ended claims, to delete any that have expired.
-        let with_ended = matches!(op, Some(Op::Release { .. } | Op::Finish { .. } | Op::Revoke { .. }));
-        let statement = sql::snapshot(self.schema(), key, op.map(Op::id), waiter_limit, with_ended);
-        let rows = self.client.read(&(self.heartbeat(key, op) + &statement), deadline)?;
+        let statements = self.heartbeat(key, op) + &self.snapshot_query(key, op, waiter_limit);
+        let rows = self.client.read(&statements, deadline)?;
         let mut snapshot = Snapshot::default();
         for row in rows {
             add(&mut snapshot, &row).ok_or_else(|| {

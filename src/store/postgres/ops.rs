@@ -6,7 +6,7 @@ use super::layout::{Lineup, NUMBER_LIMIT, Snapshot};
 use super::place::Place;
 use super::plan::{self, Plan};
 use super::recovery::{self, Decision, KnownLease};
-use super::{ClaimState, Postgres, client, inspect, sql};
+use super::{ClaimState, Postgres, client, inspect, pooler, sql};
 use crate::claim::{AcquireResult, ClaimId, Entry, EventKind, Op, OpResult, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
@@ -17,7 +17,7 @@ use crate::store::{Outcome, Pace, StoreError, StoreResult, policy};
 
 /// How many waiters an operation reads at first. A hand-over needs two: the new holder and the waiter behind it.
 /// If the limit is too low, it is multiplied by `WAITER_LIMIT_FACTOR`.
-const FIRST_WAITER_LIMIT: usize = 4;
+pub(super) const FIRST_WAITER_LIMIT: usize = 4;
 const WAITER_LIMIT_FACTOR: usize = 8;
 /// One claim in this many, chosen by its random id, deletes keys that are out of use.
 const SWEEP_EVERY: u128 = 32;
@@ -26,6 +26,31 @@ const WORKING_MEMORY: usize = 512 << 10;
 /// The placeholder row version of a claim that was renewed without a write, while a restore replaced the tables.
 /// Real versions are odd, so the first poll that finds the tables sees a change and wakes the claim.
 const UNSTORED: u64 = 2;
+
+/// What follows from applying an operation to a snapshot.
+pub(super) enum Planning {
+    /// The operation has to wait for the end of the grace, which began at the epoch of this snapshot.
+    Deferred(Box<Snapshot>),
+    /// The locking rule needs a snapshot with more waiters.
+    NeedsWaiters,
+    Proposed(Box<Proposal>),
+}
+
+/// An operation that is decided, and counts once it is committed.
+pub(super) struct Proposal {
+    /// When the snapshot was requested.
+    sent: BootInstant,
+    snapshot: Snapshot,
+    decision: Decision,
+    plan: Plan,
+    /// The SQL that commits the plan.
+    pub(super) commit: String,
+    /// The SQL that must end the same transaction, if the operation gets a lease through a pooler.
+    pub(super) flag: Option<String>,
+    pace: Option<Pace>,
+    /// The other holders that the operation finds expired for good.
+    pub(super) losses: Vec<Entry>,
+}
 
 pub(super) fn new_version() -> StoreResult<u64> {
     let random = getrandom::u64().map_err(|why| HostExhausted.error(format!("cannot get random numbers: {why}")));
@@ -59,7 +84,6 @@ impl Postgres {
     }
 
     fn operate_on_tables(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<Outcome> {
-        let known_lease = self.claims.get(&(key.clone(), op.id())).and_then(|claim| claim.known_lease.clone());
         let mut waiter_limit = FIRST_WAITER_LIMIT;
         let mut conflicts = 0;
         loop {
@@ -73,40 +97,77 @@ impl Postgres {
                 return Ok(Outcome::of(Ok(policy::result_if_held_by(newer, op)), self));
             }
             let grace = self.grace_for(&snapshot, deadline)?;
-            let Some(mut decision) = recovery::decide(&snapshot, op, known_lease.as_ref(), grace, BootInstant::now())
-            else {
-                return self.defer(&snapshot, grace, deadline);
+            let proposal = match self.propose((key, op), snapshot, waiter_limit, grace, (sent, deadline))? {
+                Planning::Deferred(snapshot) => return self.defer(&snapshot, grace, deadline),
+                Planning::NeedsWaiters => {
+                    waiter_limit = waiter_limit.saturating_mul(WAITER_LIMIT_FACTOR).min(sql::ALL);
+                    continue;
+                }
+                Planning::Proposed(proposal) => *proposal,
             };
-            if !plan::has_enough_waiters(&snapshot, op, waiter_limit, &decision.state) {
-                waiter_limit = waiter_limit.saturating_mul(WAITER_LIMIT_FACTOR).min(sql::ALL);
-                continue;
-            }
-            let plan = Plan::of(&snapshot, op, &decision, new_version()?);
-            // Give an acquire a server-side deadline, so that a frozen server cannot grant it after the client has
-            // given up. Other operations may apply late.
-            let left_us = ms(extended_wait::latest(deadline).left()) * 1000;
-            let by_us = if matches!(op, Op::Acquire(_)) { snapshot.now_us + left_us } else { NUMBER_LIMIT };
-            let woken = self.to_wake(key, op, &snapshot, &decision);
-            let mut commit = sql::commit(self.schema(), key, &plan, op.id(), &woken, by_us);
-            let pace = self.protect_lease(&mut commit, op, &decision.applied.result, snapshot.now_ms());
-            let lineup = match &snapshot.lineup {
-                Some(lineup) if plan.is_heartbeat_of(op.id()) => Some(lineup.clone()),
-                _ => self.client.write(&commit, deadline)?.get(1).map(inspect::lineup),
+            let lineup = match &proposal.snapshot.lineup {
+                Some(lineup) if proposal.plan.is_heartbeat_of(op.id()) => Some(lineup.clone()),
+                _ => {
+                    let statements = format!("{}; {}", proposal.commit, proposal.flag.as_deref().unwrap_or_default());
+                    self.client.write(&statements, deadline)?.get(1).map(inspect::lineup)
+                }
             };
             if let Some(lineup) = lineup {
-                if let OpResult::Acquire(AcquireResult::Waiting { position, .. }) = &mut decision.applied.result {
-                    *position = lineup.position;
-                }
-                self.remember((key, op), &snapshot, &plan, &lineup, sent);
-                let pace = pace.or(self.offline_place().map(|_| Pace::Absent));
-                self.losses = losses(&snapshot, op, &decision);
-                self.sweep_if_due(op, &snapshot, deadline);
-                let Decision { applied, recovery, .. } = decision;
-                return Ok(Outcome { detail: applied.detail, recovery, pace, ..Outcome::of(Ok(applied.result), self) });
+                return Ok(self.conclude((key, op), proposal, &lineup, deadline));
             }
             self.back_off(key, BootInstant::now().since(sent), conflicts, deadline)?;
             conflicts += 1;
         }
+    }
+
+    /// Applies `op` to a `snapshot` that was requested at `sent`, with up to `waiter_limit` waiters. Sends nothing.
+    pub(super) fn propose(
+        &self,
+        (key, op): (&Key, &Op),
+        snapshot: Snapshot,
+        waiter_limit: usize,
+        grace: Duration,
+        (sent, deadline): (BootInstant, BootInstant),
+    ) -> StoreResult<Planning> {
+        let known_lease = self.claims.get(&(key.clone(), op.id())).and_then(|claim| claim.known_lease.as_ref());
+        let Some(decision) = recovery::decide(&snapshot, op, known_lease, grace, BootInstant::now()) else {
+            return Ok(Planning::Deferred(Box::new(snapshot)));
+        };
+        if !plan::has_enough_waiters(&snapshot, op, waiter_limit, &decision.state) {
+            return Ok(Planning::NeedsWaiters);
+        }
+        let plan = Plan::of(&snapshot, op, &decision, new_version()?);
+        // Give an acquire a server-side deadline, so that a frozen server cannot grant it after the client has given
+        // up. Other operations may apply late.
+        let left_us = ms(extended_wait::latest(deadline).left()) * 1000;
+        let by_us = if matches!(op, Op::Acquire(_)) { snapshot.now_us + left_us } else { NUMBER_LIMIT };
+        let woken = self.to_wake(key, op, &snapshot, &decision);
+        let commit = sql::commit(self.schema(), key, &plan, op.id(), &woken, by_us);
+        let pooled_ttl = pooler::leased_ttl(op, &decision.applied.result).filter(|_| self.client.is_pooled());
+        let flag = pooled_ttl.map(|_| pooler::write_flag(self.schema(), snapshot.now_ms()));
+        let pace = pooled_ttl.and_then(pooler::renew_after).map(Pace::RenewAfter);
+        let losses = losses(&snapshot, op, &decision);
+        Ok(Planning::Proposed(Box::new(Proposal { sent, snapshot, decision, plan, commit, flag, pace, losses })))
+    }
+
+    /// Returns the outcome of a `proposal` that has been committed.
+    pub(super) fn conclude(
+        &mut self,
+        (key, op): (&Key, &Op),
+        proposal: Proposal,
+        lineup: &Lineup,
+        deadline: BootInstant,
+    ) -> Outcome {
+        let Proposal { sent, snapshot, decision, plan, pace, losses, .. } = proposal;
+        let Decision { mut applied, recovery, .. } = decision;
+        if let OpResult::Acquire(AcquireResult::Waiting { position, .. }) = &mut applied.result {
+            *position = lineup.position;
+        }
+        self.remember((key, op), &snapshot, &plan, lineup, sent);
+        self.losses = losses;
+        self.sweep_if_due(op, &snapshot, deadline);
+        let pace = pace.or(self.offline_place().map(|_| Pace::Absent));
+        Outcome { detail: applied.detail, recovery, pace, ..Outcome::of(Ok(applied.result), self) }
     }
 
     /// Renews an unexpired lease without a write while the tables are away. This is safe, since nothing is
@@ -133,17 +194,25 @@ impl Postgres {
     ) -> StoreResult<Snapshot> {
         loop {
             let snapshot = self.snapshot(key, op, waiter_limit, deadline)?;
-            if snapshot.first_seen != Some(self.client.tables.first_seen(&snapshot)) {
-                if let Some(assumed) = self.client.tables.assumed_first_seen(&snapshot) {
-                    return Ok(Snapshot { first_seen: Some(assumed), ..snapshot });
-                }
-                self.client.store_first_seen(&snapshot, deadline)?;
-            } else if snapshot.epoch.is_some() && self.client.tables.have_origin(snapshot.origin) {
+            if self.is_prepared(&snapshot) {
                 return Ok(snapshot);
-            } else {
+            } else if self.knows_first_seen(&snapshot) {
                 self.client.begin_epoch(&snapshot, deadline)?;
+            } else if let Some(assumed) = self.client.tables.assumed_first_seen(&snapshot) {
+                return Ok(Snapshot { first_seen: Some(assumed), ..snapshot });
+            } else {
+                self.client.store_first_seen(&snapshot, deadline)?;
             }
         }
+    }
+
+    /// Whether the last request's `snapshot` shows that a run has begun an epoch on the present tables.
+    pub(super) fn is_prepared(&self, snapshot: &Snapshot) -> bool {
+        self.knows_first_seen(snapshot) && snapshot.epoch.is_some() && self.client.tables.have_origin(snapshot.origin)
+    }
+
+    fn knows_first_seen(&self, snapshot: &Snapshot) -> bool {
+        snapshot.first_seen == Some(self.client.tables.first_seen(snapshot))
     }
 
     /// Sleeps before retrying after a conflict.

@@ -10,7 +10,7 @@ use super::layout::{Schema, Snapshot};
 use super::{Postgres, recovery};
 use crate::claim::{AcquireResult, Op, OpResult, RenewResult};
 use crate::clock::{BootInstant, ms};
-use crate::store::{Pace, StoreResult};
+use crate::store::StoreResult;
 use crate::timing;
 
 /// PgBouncer's default `server_login_retry`.
@@ -25,7 +25,7 @@ const FLAG_KEPT_FOR: Duration = Duration::from_secs(45 * 86_400);
 const FLAG_RENEWED_AFTER: Duration = Duration::from_secs(86_400);
 
 /// Returns the ttl of `op` if it was granted or renewed a lease.
-fn leased_ttl(op: &Op, result: &OpResult) -> Option<Duration> {
+pub(super) fn leased_ttl(op: &Op, result: &OpResult) -> Option<Duration> {
     match (op, result) {
         (Op::Acquire(request), OpResult::Acquire(AcquireResult::Granted { .. })) => Some(request.ttl_ms),
         (Op::Renew(request), OpResult::Renew(RenewResult::Renewed { .. })) => Some(request.ttl_ms),
@@ -35,7 +35,7 @@ fn leased_ttl(op: &Op, result: &OpResult) -> Option<Duration> {
 }
 
 /// Returns how soon to renew a lease so that it outlasts a pooler's refusal, or `None` if `ttl` is too short for that.
-fn renew_after(ttl: Duration) -> Option<Duration> {
+pub(super) fn renew_after(ttl: Duration) -> Option<Duration> {
     ttl.checked_sub(RESERVE).map(|spare| spare.max(timing::REFRESH))
 }
 
@@ -45,7 +45,7 @@ fn read_flag(schema: &Schema, until_ms: u64) -> String {
 
 /// Returns SQL that sets the flag which tells all runs that a holder may be behind a pooler.
 /// It locks the flag's row only if the flag is due for renewal.
-fn write_flag(schema: &Schema, now_ms: u64) -> String {
+pub(super) fn write_flag(schema: &Schema, now_ms: u64) -> String {
     let until_ms = now_ms + ms(FLAG_KEPT_FOR);
     let fresh = read_flag(schema, until_ms - ms(FLAG_RENEWED_AFTER));
     format!(
@@ -63,18 +63,6 @@ impl Postgres {
         let statement = read_flag(self.schema(), snapshot.now_ms());
         let is_pooled = self.client.is_pooled() || !self.client.read(&statement, deadline)?.is_empty();
         Ok(if is_pooled { LEAST_GRACE } else { self.grace })
-    }
-
-    /// If `op` got a lease through a pooler, appends SQL to `commit` that tells all runs that a pooler is in use.
-    /// Returns when to renew the lease, so that it outlasts the time in which a pooler refuses clients.
-    pub(super) fn protect_lease(&self, commit: &mut String, op: &Op, result: &OpResult, now_ms: u64) -> Option<Pace> {
-        if !self.client.is_pooled() {
-            return None;
-        }
-        let ttl = leased_ttl(op, result)?;
-        commit.push_str("; ");
-        commit.push_str(&write_flag(self.schema(), now_ms));
-        renew_after(ttl).map(Pace::RenewAfter)
     }
 }
 

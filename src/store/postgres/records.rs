@@ -11,7 +11,7 @@ use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
 use crate::store::bulk::BulkValues;
 use crate::store::records::{ABSENT, Leaves, OwnBuilds, Record, RecordChange, RecordName, RecordStore};
-use crate::store::{ClaimOutcome, KeyStatus, Obstacle, PastClaim, Recovers, SearchQuery, StoreResult, Visit};
+use crate::store::{Batches, ClaimOutcome, KeyStatus, Obstacle, PastClaim, Recovers, SearchQuery, StoreResult, Visit};
 
 /// How many names one request of a sweep reads.
 const PAGE: usize = 10_000;
@@ -169,6 +169,10 @@ impl RecordStore for Postgres {
 
     fn take_losses(&mut self) -> Vec<Entry> {
         std::mem::take(&mut self.losses)
+    }
+
+    fn batches(&mut self) -> Option<&mut dyn Batches> {
+        Some(self)
     }
 
     fn recovers(&mut self) -> Option<&mut dyn Recovers> {
