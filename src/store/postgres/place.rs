@@ -18,9 +18,11 @@ use crate::timing;
 const NEAR: usize = 8;
 /// How much each queue position adds to the poll interval, or beyond `NEAR` to the refresh interval.
 const PER_POSITION: Duration = Duration::from_millis(20);
-/// The length from which a queue's rests are stretched. At twice this length a position counts double, which leaves
-/// the server time for a hand-over and two logins. Beyond that, the part of a rest that all waiters share grows.
+/// From this length of the queue to [`LARGE_CROWD`], what a position adds to a rest grows with the length.
 const CROWD: u32 = 100;
+/// At this length, a position leaves two cores the time for a hand-over and two logins. Beyond it, the part of a rest
+/// that all waiters share grows instead.
+const LARGE_CROWD: u32 = 160;
 /// The longest time between the refreshes of a waiter that stays connected. It leaves 4 s before its place expires.
 const LONGEST_REFRESH: Duration = Duration::from_secs(6);
 /// In a stalled queue, a waiter's poll interval is its position times the length of the stall, divided by this. It
@@ -73,8 +75,8 @@ fn offline_rest(lineup: &Lineup, now_ms: u64, paces: [Option<Duration>; 2]) -> D
     let ahead = || lineup.until_ms.iter().take(lineup.position.saturating_sub(1)).filter(is_live);
     let position = count(ahead().count() + 1);
 
-    let step = PER_POSITION * length.clamp(CROWD, CROWD * 2) / CROWD;
-    let shared = timing::REFRESH.max(timing::REFRESH * length / (CROWD * 2));
+    let step = PER_POSITION * length.clamp(CROWD, LARGE_CROWD) / CROWD;
+    let shared = timing::REFRESH.max(timing::REFRESH * length / LARGE_CROWD);
     let longest = (shared + step * position).min(LONGEST_ABSENCE);
 
     let turn = ahead().fold(step, |turn, until_ms| turn.max(absence::left(*until_ms, now_ms)) + step);

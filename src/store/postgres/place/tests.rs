@@ -89,7 +89,7 @@ fn the_rate_of_logins_levels_off_as_the_queue_grows() {
 
 #[test]
 fn ten_times_the_waiters_drain_in_fifteen_times_the_time_with_a_few_logins_each() {
-    for hold_ms in [25, 40] {
+    for hold_ms in [10, 25, 35] {
         let [(few_ms, _), (many_ms, logins)] = [100, 1000].map(|length| {
             let mut queue = SimulatedQueue::of(length);
             queue.pass(STANDSTILL_MS);
@@ -122,7 +122,7 @@ fn a_waiter_that_does_not_advance_rests_by_its_position_and_the_length_of_the_qu
     for positions in [&[100][..], &[99, 100], &[200, 100, 100, 100]] {
         assert_eq!(rest_ms(positions), 3000, "{positions:?}");
     }
-    assert_eq!([9, 200, 1000, 100_000].map(|position| rest_ms(&[position])), [1180, 9000, 45_000, 50_000]);
+    assert_eq!([9, 200, 1000, 100_000].map(|position| rest_ms(&[position])), [1180, 7650, 38_250, 50_000]);
 }
 
 #[test]
