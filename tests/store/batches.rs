@@ -53,7 +53,8 @@ macro_rules! over_http {
             a_connection_may_break_after_any_request,
             all_ends_are_logged_before_the_first_release,
             a_silent_server_costs_a_batch_one_try,
-            a_server_may_close_each_connection
+            a_server_may_close_each_connection,
+            the_permits_of_one_key_may_share_a_batch
         );
     };
 }
@@ -221,6 +222,18 @@ fn a_server_may_close_each_connection<P: TestStore>(fixture: &Fixture<P>) {
         fixture.rlock([subcommand, &claims]).env("RLOCK_URL", &url).done().is(0, "");
     }
     assert_eq!(fixture.keys(), [""; 0]);
+}
+
+/// Their writes conflict with each other.
+fn the_permits_of_one_key_may_share_a_batch<P: TestStore>(fixture: &Fixture<P>) {
+    let permit = || fixture.rlock(["acquire", "--ttl=50s", "--permits=4", "-kjob"]).done().code(0).stdout;
+    let claims = [(); 4].map(|()| permit().trim().to_owned()).join(",");
+    let renewed = fixture.rlock(["renew", "--json", "--ttl=59s", &claims]).done().code(0);
+    assert_eq!(fields(&renewed, "outcome"), ["renewed"; 4]);
+    assert!(fixture.inspect("job").holders.iter().map(|held| held.ttl_ms).eq([59_000; 4]));
+    assert_eq!(fields(&fixture.rlock(["release", "--json", &claims]).done().code(0), "outcome"), ["released"; 4]);
+    assert!(fixture.inspect("job").is_free());
+    assert_eq!(logged_ends(&mut *open(&fixture.url()).0, &["job"]), [4]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The stores. `suite` runs on every store, and `local`, `postgres`, `etcd`, `zk` and `consul` on the store of that
-//! name. `records` runs on the last four, and `crowds` and `neighbours` on the last three. The other modules are about
-//! Redis, and some about the local store too.
+//! name. `records` runs on the last four, and `crowds` and `neighbours` on the last three. `batches` runs on the stores
+//! that have them. The other modules are about Redis, and some about the local store too.
 
 #[macro_use]
 mod support;
