@@ -104,10 +104,11 @@ impl Filing {
     }
 }
 
-/// Tells the script, as JSON, how to file the entry `note`, and a loss that it may find.
+/// Tells the script how to file a loss that it may find, and the entry `note`. Each has a line of JSON, so that the
+/// script decodes only what it needs.
 pub(super) fn filings(note: Option<&LogEntry>) -> String {
-    let [loss, shared_loss] = [Limit::EXCLUSIVE, Limit::SHARED].map(Filing::of_loss);
-    json!({"loss": loss, "shared_loss": shared_loss, "note": note.map(Filing::of)}).to_string()
+    let [other, shared] = [Limit::EXCLUSIVE, Limit::SHARED].map(Filing::of_loss);
+    format!("{}\n{}", json!({"other": other, "shared": shared}), json!(note.map(Filing::of)))
 }
 
 /// A key's totals as Redis has them.

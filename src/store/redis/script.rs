@@ -1,6 +1,8 @@
 //! The interface of the script in `lua/`: its source, its calls and its replies. No I/O.
 
 #[cfg(test)]
+mod cost;
+#[cfg(test)]
 mod parity;
 
 use std::fmt;
@@ -38,7 +40,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "602752a343b3c9b72ba319fa9e91e25eb290caed";
+pub const SHA1: &str = "3de2cabef3e0b613c2e64f46bd5bf2a377ce3da3";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 
@@ -68,7 +70,7 @@ pub(super) fn for_importing(source: &str, key: &str, call: &Cmd) -> Cmd {
 pub struct Call {
     pub(super) keys: Vec<String>,
     retention: Retention,
-    /// A line that says how to file entries, and then the entry to log, if any.
+    /// Two lines that say how to file entries, and then the entry to log, if any.
     note: String,
     pub(super) args: Vec<String>,
 }

@@ -18,7 +18,7 @@ local MOST_SHOWN = 8
 local MOST_WITNESSED = 100
 local GREATEST = 9007199254740991
 local ENTRY = '^{"rlock":1,"id":"(%x+)","limit":(%d+),"process":([01]),"token":(%d+),'
-  .. '"since_ms":(%d+),"until_ms":(%d+),"ttl_ms":(%d+)(.*)}$'
+  .. '"since_ms":(%d+),"until_ms":(%d+),"ttl_ms":(%d+)()'
 
 -- Start with a write that needs no memory: Redis then runs the rest even when out of memory; a replica says READONLY.
 local has_queue = redis.call('PEXPIRE', QUEUE, HEARTBEAT) == 1
@@ -37,14 +37,16 @@ end
 -- Parses an entry. `tail` is the claim's metadata with its leading comma, or empty. Only options.lua reads it. `text`
 -- is the entry as it is stored; whatever stores a changed entry encodes it anew.
 local function parse(text)
-  local claim_id, limit, process, token, since, ends, lease, tail = string.match(text, ENTRY)
+  local claim_id, limit, process, token, since, ends, lease, tail_at = string.match(text, ENTRY)
   local is_id = claim_id and #claim_id == 32 and claim_id == string.lower(claim_id)
-  if not is_id or (tail ~= '' and string.sub(tail, 1, 1) ~= ',') then
+  local tail = is_id and string.sub(text, -1) == '}' and string.sub(text, tail_at, -2)
+  if not tail or (tail ~= '' and string.sub(tail, 1, 1) ~= ',') then
     return nil
   end
+  -- Adding 0 converts digits in half the time of `tonumber`.
   local e = {
-    id = claim_id, limit = tonumber(limit), process = process == '1', token = tonumber(token),
-    since = tonumber(since), ends = tonumber(ends), ttl = tonumber(lease), tail = tail, text = text,
+    id = claim_id, limit = limit + 0, process = process == '1', token = token + 0,
+    since = since + 0, ends = ends + 0, ttl = lease + 0, tail = tail, text = text,
   }
   local greatest = math.max(e.token, e.since, e.ends, e.ttl)
   return e.limit < 4294967296 and greatest <= GREATEST and e or nil
@@ -104,27 +106,26 @@ local function check_commands()
   if redis.call('PTTL', WAKE) ~= -2 then
     return
   end
-  local function check(...)
-    local is_known, is_allowed = pcall(redis.acl_check_cmd, ...)
-    if not (is_known and is_allowed) then
-      redis.call(...)
-    end
+  local function each_command(check)
+    check('DEL', WAKE)
+    check('HDEL', WAKE, id)
+    check('HGET', WAKE, id)
+    check('HLEN', WAKE)
+    check('PEXPIREAT', WAKE, '1')
+    check('SET', WAKE, id, 'XX')
+    check('STRLEN', WAKE)
+    check('ZADD', WAKE, 'XX', '0', id)
+    check('ZCARD', WAKE)
+    check('ZRANGE', WAKE, '0', '0')
+    check('ZRANK', WAKE, id)
+    check('ZREM', WAKE, id)
+    check('ZREVRANGE', WAKE, '0', '0')
+    check('HSET', WAKE, id, id)
+    check('DEL', WAKE)
   end
-  check('DEL', WAKE)
-  check('HDEL', WAKE, id)
-  check('HGET', WAKE, id)
-  check('HLEN', WAKE)
-  check('PEXPIREAT', WAKE, '1')
-  check('SET', WAKE, id, 'XX')
-  check('STRLEN', WAKE)
-  check('ZADD', WAKE, 'XX', '0', id)
-  check('ZCARD', WAKE)
-  check('ZRANGE', WAKE, '0', '0')
-  check('ZRANK', WAKE, id)
-  check('ZREM', WAKE, id)
-  check('ZREVRANGE', WAKE, '0', '0')
-  check('HSET', WAKE, id, id)
-  check('DEL', WAKE)
+  if not pcall(each_command, function(...) assert(redis.acl_check_cmd(...)) end) then
+    each_command(redis.call)
+  end
 end
 
 local function waiter(claim_id)

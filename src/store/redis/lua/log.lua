@@ -11,11 +11,8 @@ do
   -- The id of the claim being renewed, if any. It is not counted as lost on expiry, since the renewal may restore it.
   -- The servers of a quorum make no such exception.
   local RENEWING = request.operation == 'renew' and not request.ballot and request.id
-  local BUCKETS = { 100, 1000, 10000, 60000, 300000, 900000, 3600000, 14400000, 86400000 }
-  local REMEMBERED = 32 * 13
   local MOST_MINOR = 500
   local MOST_COPIES = 20
-  local RECENT_RUNS = 10
   local has_expiry = {}
   local id_ms, sequence
 
@@ -31,7 +28,8 @@ do
       or stream == COPIES and MOST_COPIES
       or retention.entries
     sequence = sequence + 1
-    local added = redis.pcall('XADD', stream, 'MAXLEN', most, string.format('%.0f-%.0f', id_ms, sequence), 'entry', json)
+    local entry_id = string.format('%.0f-%d', id_ms, sequence)
+    local added = redis.pcall('XADD', stream, 'MAXLEN', most, entry_id, 'entry', json)
     -- XADD rejects the id if the clock was set back, so let the server choose the id.
     if type(added) ~= 'string' then
       redis.call('XADD', stream, 'MAXLEN', most, '*', 'entry', json)
@@ -39,122 +37,135 @@ do
     has_expiry[stream] = has_expiry[stream] or redis.call('PEXPIRE', stream, retention.age)
   end
 
-  local function observe(histogram, ms)
-    if ms then
-      histogram = histogram or { buckets = {}, count = 0, sum_ms = 0 }
-      for at, bound in ipairs(BUCKETS) do
-        histogram.buckets[at] = (histogram.buckets[at] or 0) + (ms <= bound and 1 or 0)
+  -- What a request needs only if it logs an entry of its client, or a loss.
+  local runs = {}
+  on_demand(runs, function()
+    local BUCKETS = { 100, 1000, 10000, 60000, 300000, 900000, 3600000, 14400000, 86400000 }
+    local REMEMBERED = 32 * 13
+    local RECENT_RUNS = 10
+
+    local function observe(histogram, ms)
+      if ms then
+        histogram = histogram or { buckets = {}, count = 0, sum_ms = 0 }
+        for at, bound in ipairs(BUCKETS) do
+          histogram.buckets[at] = (histogram.buckets[at] or 0) + (ms <= bound and 1 or 0)
+        end
+        histogram.count = histogram.count + 1
+        histogram.sum_ms = histogram.sum_ms + ms
       end
-      histogram.count = histogram.count + 1
-      histogram.sum_ms = histogram.sum_ms + ms
+      return histogram
     end
-    return histogram
-  end
 
-  local function with_members(json, ...)
-    return string.sub(json, 1, -2) .. ',' .. string.format(...) .. '}'
-  end
+    local function with_members(json, ...)
+      return string.sub(json, 1, -2) .. ',' .. string.format(...) .. '}'
+    end
 
-  local function is_skip(entry)
-    return entry.result == 'busy' and entry.cause ~= 'timed_out'
-  end
+    local function is_skip(entry)
+      return entry.result == 'busy' and entry.cause ~= 'timed_out'
+    end
 
-  local function without_result(json)
-    return (string.gsub(json, '^{"result":"[%a_]*",', '{'))
-  end
+    local function without_result(json)
+      return (string.gsub(json, '^{"result":"[%a_]*",', '{'))
+    end
 
-  -- Adds a run to the counters and histograms, and returns the entry to log. Mirrors Totals::count_run.
-  local function count_run(all, entry, json, now)
-    if not is_skip(entry) then
-      local busy = (all.runs.busy or 0) - (all.timeouts or 0)
-      json = with_members(json, '"earlier":{"busy":%.0f,"already_done":%.0f,"run_ms":%.0f}',
-        busy, all.already_done or 0, all.last_run_ms or 0)
-      all.last_run_ms = now
-      all.recent = all.recent or {}
-      table.insert(all.recent, entry.result)
-      if #all.recent > RECENT_RUNS then
-        table.remove(all.recent, 1)
+    -- Adds a run to the counters and histograms, and returns the entry to log. Mirrors Totals::count_run.
+    local function count_run(all, entry, json, now)
+      if not is_skip(entry) then
+        local busy = (all.runs.busy or 0) - (all.timeouts or 0)
+        json = with_members(json, '"earlier":{"busy":%.0f,"already_done":%.0f,"run_ms":%.0f}',
+          busy, all.already_done or 0, all.last_run_ms or 0)
+        all.last_run_ms = now
+        all.recent = all.recent or {}
+        table.insert(all.recent, entry.result)
+        if #all.recent > RECENT_RUNS then
+          table.remove(all.recent, 1)
+        end
+      end
+      if entry.outcome == 'already_done' then
+        all.already_done = (all.already_done or 0) + 1
+      else
+        all.runs[entry.result] = (all.runs[entry.result] or 0) + 1
+        if entry.result == 'busy' and (not entry.cause or entry.cause == 'timed_out') then
+          all.blocked_ms = now
+        end
+      end
+      if entry.cause == 'timed_out' then
+        all.timeouts = (all.timeouts or 0) + 1
+      end
+      all.held = observe(all.held, entry.held_ms)
+      all.waited = observe(all.waited, entry.waited_ms)
+      return json
+    end
+
+    local function tag_of(claim_id)
+      return string.sub(claim_id, -12) .. ' '
+    end
+
+    -- Notes the end of a run. Returns whether to count it, or nil for a duplicate. Mirrors Totals::count_end.
+    local function note_end(all, entry, was_lost)
+      local tag = tag_of(entry.id)
+      local is_finished = entry.event == 'finished'
+      local is_open = redis.call('HDEL', OPEN, entry.id) == 1 and not was_lost
+      if is_finished and string.find(all.finished, tag, 1, true) then
+        return nil
+      elseif is_finished then
+        all.finished = string.sub(tag .. all.finished, 1, REMEMBERED)
+        all.lost = string.gsub(all.lost, tag, '')
+      elseif is_open then
+        all.lost = string.sub(tag .. all.lost, 1, REMEMBERED)
+      end
+
+      if string.find(entry.record, ',"freeze":', 1, true) then
+        return false
+      end
+      local has_ended_itself = entry.result == 'succeeded' or entry.result == 'failed'
+      local is_news = not entry.held_ms or has_ended_itself or entry.renewals ~= nil and not was_lost
+      return is_open or is_finished and is_news
+    end
+
+    -- Whether the totals have counted the end of this request's run.
+    function runs.has_finished()
+      return string.find(totals.read(id_ms, 0).finished, tag_of(request.id), 1, true)
+    end
+
+    -- Counts, queues and logs an entry as `filing` says. It stays text, because cjson would round its token.
+    function runs.add(json, filing, now)
+      local entry = cjson.decode(json)
+      filing = filing or { priority = 3, is_end = true }
+      local all = totals.read(now, filing.priority)
+      -- Split off `stderr`, the entry's last JSON field. Only the copy keeps it.
+      local stderr_at = entry.stderr and string.find(json, ',"stderr":"', 1, true)
+      local stderr = stderr_at and string.sub(json, stderr_at) or '}'
+      json = stderr_at and string.sub(json, 1, stderr_at - 1) .. '}' or json
+
+      local was_lost = filing.is_end and string.find(all.lost, tag_of(entry.id), 1, true) ~= nil
+      local is_counted = filing.is_end and note_end(all, entry, was_lost)
+      if filing.is_end and is_counted == nil then
+        return
+      end
+      json = is_counted and count_run(all, entry, json, now) or without_result(json)
+
+      local has_effect = is_counted or not filing.is_end
+      if has_effect or filing.is_always_queued then
+        totals.enqueue(all, {
+          entry = with_members(json, '"at_ms":%.0f', now), priority = filing.priority, previews = filing.previews,
+          was_lost = was_lost or nil, at_ms = now, from_ms = math.max(now - (entry.held_ms or 0), 0),
+        })
+      end
+      all.kept_ms = tonumber(retention.totals_age)
+      totals.write(all, now)
+
+      append(is_skip(entry) and MINOR or LOG, json)
+      if has_effect and filing.is_copied then
+        append(COPIES, string.sub(json, 1, -2) .. stderr)
+      end
+      -- Redis 6.0 has no MINID; there, old entries stay until the stream is full or expires.
+      local oldest = string.format('%.0f', math.max(now - retention.age, 0))
+      for _, stream in ipairs({ LOG, MINOR, COPIES }) do
+        redis.pcall('XTRIM', stream, 'MINID', oldest)
       end
     end
-    if entry.outcome == 'already_done' then
-      all.already_done = (all.already_done or 0) + 1
-    else
-      all.runs[entry.result] = (all.runs[entry.result] or 0) + 1
-      if entry.result == 'busy' and (not entry.cause or entry.cause == 'timed_out') then
-        all.blocked_ms = now
-      end
-    end
-    if entry.cause == 'timed_out' then
-      all.timeouts = (all.timeouts or 0) + 1
-    end
-    all.held = observe(all.held, entry.held_ms)
-    all.waited = observe(all.waited, entry.waited_ms)
-    return json
-  end
-
-  local function tag_of(claim_id)
-    return string.sub(claim_id, -12) .. ' '
-  end
-
-  -- Notes the end of a run. Returns whether to count it, or nil for a duplicate. Mirrors Totals::count_end.
-  local function note_end(all, entry, was_lost)
-    local tag = tag_of(entry.id)
-    local is_finished = entry.event == 'finished'
-    local is_open = redis.call('HDEL', OPEN, entry.id) == 1 and not was_lost
-    if is_finished and string.find(all.finished, tag, 1, true) then
-      return nil
-    elseif is_finished then
-      all.finished = string.sub(tag .. all.finished, 1, REMEMBERED)
-      all.lost = string.gsub(all.lost, tag, '')
-    elseif is_open then
-      all.lost = string.sub(tag .. all.lost, 1, REMEMBERED)
-    end
-
-    if string.find(entry.record, ',"freeze":', 1, true) then
-      return false
-    end
-    local has_ended_itself = entry.result == 'succeeded' or entry.result == 'failed'
-    local is_news = not entry.held_ms or has_ended_itself or entry.renewals ~= nil and not was_lost
-    return is_open or is_finished and is_news
-  end
-
-  -- Counts, queues and logs an entry as the filing `kind` says. It stays text, because cjson would round its token.
-  local function add(json, kind, now)
-    local entry = cjson.decode(json)
-    local filing = request.filings ~= '' and cjson.decode(request.filings)[kind] or { priority = 3, is_end = true }
-    local all = totals.read(now)
-    -- Split off `stderr`, the entry's last JSON field. Only the copy keeps it.
-    local stderr_at = entry.stderr and string.find(json, ',"stderr":"', 1, true)
-    local stderr = stderr_at and string.sub(json, stderr_at) or '}'
-    json = string.sub(json, 1, -#stderr - 1) .. '}'
-
-    local was_lost = filing.is_end and string.find(all.lost, tag_of(entry.id), 1, true) ~= nil
-    local is_counted = filing.is_end and note_end(all, entry, was_lost)
-    if filing.is_end and is_counted == nil then
-      return
-    end
-    json = is_counted and count_run(all, entry, json, now) or without_result(json)
-
-    local has_effect = is_counted or not filing.is_end
-    if has_effect or filing.is_always_queued then
-      totals.enqueue(all, {
-        entry = with_members(json, '"at_ms":%.0f', now), priority = filing.priority, previews = filing.previews,
-        was_lost = was_lost or nil, at_ms = now, from_ms = math.max(now - (entry.held_ms or 0), 0),
-      })
-    end
-    all.kept_ms = tonumber(retention.totals_age)
-    totals.write(all, now)
-
-    append(is_skip(entry) and MINOR or LOG, json)
-    if has_effect and filing.is_copied then
-      append(COPIES, string.sub(json, 1, -2) .. stderr)
-    end
-    -- Redis 6.0 has no MINID; there, old entries stay until the stream is full or expires.
-    local oldest = string.format('%.0f', math.max(now - retention.age, 0))
-    for _, stream in ipairs({ LOG, MINOR, COPIES }) do
-      redis.pcall('XTRIM', stream, 'MINID', oldest)
-    end
-  end
+  end)
 
   -- Chooses the log stream for an event of the holder `e`: the main stream, or a shorter one for the grants and
   -- releases of runs that may yet skip. Mirrors LogEntry::is_minor.
@@ -175,7 +186,8 @@ do
   function log.event(now, event, e, field, ms)
     local members = members_of(event, e, field, ms)
     if event == 'lost' and e.id ~= RENEWING then
-      return add('{"result":"lost",' .. members, e.limit == 0 and 'shared_loss' or 'loss', now)
+      local filings = request.loss_filings ~= '' and cjson.decode(request.loss_filings) or {}
+      return runs.add('{"result":"lost",' .. members, filings[e.limit == 0 and 'shared' or 'other'], now)
     elseif event == 'released' and request.note == '' then
       redis.call('HDEL', OPEN, e.id)
     end
@@ -195,7 +207,7 @@ do
 
   function log.note(now)
     if request.note ~= '' then
-      add(request.note, 'note', now)
+      runs.add(request.note, cjson.decode(request.note_filing), now)
     end
   end
 
@@ -233,7 +245,7 @@ do
     if retention.entries == '0' or request.note == '' then
       return false
     end
-    local is_read, all = pcall(totals.read, id_ms)
-    return is_read and string.find(all.finished, tag_of(request.id), 1, true)
+    local is_read, has_finished = pcall(runs.has_finished)
+    return is_read and has_finished
   end
 end

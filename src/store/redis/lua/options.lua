@@ -8,35 +8,36 @@
 -- it. Metadata keeps its leading comma.
 
 local options = {}
-do
+local OPTION_NAMES = { slot = true, supersede = true, build = true, again = true, next = true }
+
+-- Parses the options at the start of a claim's metadata. `slot` is nil until it is assigned.
+function options.of(tail)
+  -- Fast path: most claims have no options.
+  if not OPTION_NAMES[string.match(tail, '^,"(%l+)":')] then
+    return {}
+  end
+  local function take(name, pattern)
+    local value, after = string.match(tail, '^,"' .. name .. '":(' .. pattern .. ')()')
+    tail = value and string.sub(tail, after) or tail
+    return value
+  end
+  local all = {}
+  local slot = tonumber(take('slot', '%d+') or '')
+  all.wants_slot = slot ~= nil
+  all.slot = slot ~= 0 and slot or nil
+  all.supersede = take('supersede', 'true')
+  all.build = tonumber(take('build', '%d+') or '')
+  all.again = take('again', 'true')
+  all.next = take('next', 'true')
+  all.by_arrival = all.supersede and not all.build
+  return all
+end
+
+on_demand(options, function()
   local BUILD_AGE = 34560000000
-  local NAMES = { slot = true, supersede = true, build = true, again = true, next = true }
   -- The entry that has each slot. Grants keep it current, since one operation may serve many waiters.
   local taken = nil
   local taken_at = nil
-
-  -- Parses the options at the start of a claim's metadata. `slot` is nil until it is assigned.
-  function options.of(tail)
-    -- Fast path: most claims have no options.
-    if not NAMES[string.match(tail, '^,"(%l+)":')] then
-      return {}
-    end
-    local function take(name, pattern)
-      local value, after = string.match(tail, '^,"' .. name .. '":(' .. pattern .. ')()')
-      tail = value and string.sub(tail, after) or tail
-      return value
-    end
-    local all = {}
-    local slot = tonumber(take('slot', '%d+') or '')
-    all.wants_slot = slot ~= nil
-    all.slot = slot ~= 0 and slot or nil
-    all.supersede = take('supersede', 'true')
-    all.build = tonumber(take('build', '%d+') or '')
-    all.again = take('again', 'true')
-    all.next = take('next', 'true')
-    all.by_arrival = all.supersede and not all.build
-    return all
-  end
 
   local function holder_texts()
     return sole and { sole.text } or holders.count > 0 and redis.call('HVALS', HOLDERS) or {}
@@ -60,12 +61,8 @@ do
     return slot and taken_slots()[slot] and string.match(taken[slot], '"id":"(%x+)"')
   end
 
-  -- Gives `e` a slot if it wants one and has none. The caller stores it as a holder.
+  -- Gives `e` the lowest free slot. The caller stores it as a holder.
   function options.assign_slot(e)
-    local own = options.of(e.tail)
-    if not own.wants_slot or own.slot then
-      return
-    end
     local lowest = 1
     while taken_slots()[lowest] do
       lowest = lowest + 1
@@ -90,9 +87,8 @@ do
     redis.call('SET', BUILD, tail, unpack(pins.exist() and {} or { 'PX', int(BUILD_AGE) }))
   end
 
-  -- Notes the slot and the build number of a holder that gets a lease. Returns the slot.
-  function options.remember(held, is_grant)
-    local own = options.of(held.tail)
+  -- Notes the slot and the build number of a holder that gets a lease, and has the options `own`.
+  function options.remember(held, own, is_grant)
     if own.slot then
       redis.call('HSET', SLOTS, own.slot, held.id)
       redis.call('PEXPIRE', SLOTS, WEEK)
@@ -101,7 +97,6 @@ do
     if counts_at_grant and (is_grant and own.again or not remembered_above(own.build)) then
       remember_build(held.tail)
     end
-    return own.slot
   end
 
   local function superseding(texts)
@@ -117,9 +112,9 @@ do
     return superseding(has_queue and redis.call('HVALS', WAITERS) or {})
   end
 
-  -- Returns the metadata of a newer claim that supersedes a new claim with the options `own`, if any.
+  -- Returns the metadata of a newer claim that supersedes a new claim, whose options `own` include `supersede`.
   function options.newer_than(own)
-    if not own.supersede or own.again then
+    if own.again then
       return nil
     elseif own.by_arrival then
       return options.successor()
@@ -144,10 +139,8 @@ do
     expire_with_last(DISPLACED)
   end
 
-  function options.note_arrival(tail)
-    if options.of(tail).by_arrival then
-      set_successor(id, options.successor() or '', now + HEARTBEAT + TOMBSTONE)
-    end
+  function options.note_arrival()
+    set_successor(id, options.successor() or '', now + HEARTBEAT + TOMBSTONE)
   end
 
   -- Whether a claim with the options `own` supersedes a waiter with `other`. Mirrors ClaimOptions::displaces.
@@ -214,4 +207,4 @@ do
     end
     return all
   end
-end
+end)

@@ -13,19 +13,159 @@
 -- A missing TOKEN shows a waiter that the server has lost data, but any claim creates it again. So CREATED has the time
 -- of that for a minute, unless the new token shows it.
 
-local recovery = {}
+local recovery = {
+  -- Whether this request has put its own claim back: 0 if not, or else PROVEN or UNPROVEN.
+  reclaim = 0,
+  -- False if AWAITED is known to be empty.
+  may_await = AWAITED ~= nil,
+}
+local witness = request.witness
+
+local function has_tombstone(claim_id)
+  return redis.call('ZSCORE', GONE, claim_id)
+end
+
+local function has_lost_hash()
+  return holders.foreign and value == MARKER and redis.call('HLEN', HOLDERS) == 0
+end
+
+local function token_created_at()
+  return tonumber(redis.call('GET', CREATED) or '') or 0
+end
+
+-- What every request does.
 do
-  local NONE = 0
-  local PROVEN = 1
-  local UNPROVEN = 2
-  local witness = request.witness
-  local reclaim = NONE
-  local may_await = AWAITED
   local lacked_token = AWAITED and holders.last_token == 0 and not redis.call('GET', TOKEN)
 
-  local function has_tombstone(claim_id)
-    return redis.call('ZSCORE', GONE, claim_id)
+  -- Prunes AWAITED, the lost holders that have yet to reclaim. Returns the longest remaining wait for any holder, and
+  -- for any holder without an entry.
+  local function awaited_left()
+    local all = recovery.may_await and redis.call('ZRANGE', AWAITED, '0', '-1', 'WITHSCORES') or {}
+    local left = 0
+    local blocked = 0
+    for at = 1, #all, 2 do
+      local claim_id = all[at]
+      local ends = tonumber(all[at + 1])
+      local total = tonumber(string.match(claim_id, '^count:(%d+)$') or '')
+      if ends <= now or has_tombstone(claim_id) or total and holders.count + redis.call('ZCARD', GONE) >= total then
+        redis.call('ZREM', AWAITED, claim_id)
+      else
+        left = math.max(left, ends - now)
+        if ends - now > blocked and not holders.find(claim_id) then
+          blocked = ends - now
+        end
+      end
+    end
+    recovery.may_await = left > 0
+    return left, blocked
   end
+
+  -- How much longer missing holders block the whole key.
+  function recovery.blocked_left()
+    return select(2, awaited_left())
+  end
+
+  -- Whether a grace or a missing holder blocks new grants.
+  function recovery.is_on()
+    return AWAITED and (server.grace_left() > 0 or recovery.blocked_left() > 0)
+  end
+
+  local function note_token_creation(is_waiting)
+    if lacked_token and holders.last_token < now_us and redis.call('GET', TOKEN) then
+      redis.call('SET', CREATED, int(now), 'PX', TOMBSTONE)
+    elseif is_waiting and token_created_at() > now then
+      -- Delete a creation time in the future (the clock was set back), which would look like a new data loss.
+      redis.call('DEL', CREATED)
+    end
+  end
+
+  -- Restores lost holders from their eviction-proof copies and from what the client saw. Runs before every operation.
+  function recovery.restore(name)
+    if not AWAITED then
+      return
+    end
+    -- The grace of a promoted server runs from the first request, even one that needs no grant.
+    server.promoted_at()
+    awaited_left()
+    if pins.exist() and (kind == 'none' or has_lost_hash()) then
+      recovery.restore_pinned()
+    end
+    local seen = {}
+    -- Fast path: restore nothing if the key holds exactly the entry that its holder remembers.
+    local is_intact = witness.kind == 'own' and sole and sole.text == witness.entries[1]
+    for at = 1, is_intact and 0 or #witness.entries do
+      seen[#seen + 1] = parse(witness.entries[at])
+    end
+    if seen[1] and witness.kind ~= 'own' then
+      recovery.restore_from_waiter(seen)
+    elseif seen[1] and own_tombstone ~= 'dropped' then
+      recovery.restore_own(seen[1])
+    end
+    -- Only a renewal, or a request that reports its own lease, counts as a reclaim. Any other acquire request just
+    -- takes up a grant, and the remaining requests may be an operator's.
+    local is_holder = witness.kind == 'own' or name == 'renew'
+    local is_awaited = awaited_left() > 0 and (is_holder or name == 'ask') and redis.call('ZSCORE', AWAITED, id)
+    if is_awaited and holders.find(id) then
+      redis.call('ZREM', AWAITED, id)
+      local held = holders.find(id)
+      if is_holder then
+        recovery.reclaimed(held)
+      elseif held.limit == 1 then
+        -- Issue a new token: the command has not started, and a later token may have been used meanwhile.
+        holders.keep_token(math.max(holders.last_token + 1, now_us))
+        held.token = holders.last_token
+        holders.put(held)
+      end
+    end
+  end
+
+  -- Returns how long a refused operation is deferred by recovery, or 0 if recovery is not the cause.
+  function recovery.delay(name, status)
+    if not AWAITED then
+      return 0
+    end
+    local is_refused = status == 'waiting' or status == 'busy'
+    if name == 'ask' and is_refused and holders.fits(request.limit) then
+      return server.grace_left()
+    end
+    local may_be_restored = name == 'renew' and status == 'gone' and not own_tombstone and not holders.find(id)
+      and options.may_take_back(options.of(new_entry().tail).slot)
+    local lacks_last_token = request.token and request.token < holders.last_token
+    if may_be_restored and not lacks_last_token and holders.fits(request.limit) then
+      return math.max(server.grace_left(), recovery.blocked_left())
+    end
+    return 0
+  end
+
+  -- Runs after every operation, and wraps its reply. `leased` is the client's entry, if it holds.
+  function recovery.wrap(reply, put_off, leased)
+    if not AWAITED then
+      return reply
+    end
+    note_token_creation(reply[1] == 'waiting')
+    local has_pins = pins.exist()
+    if has_pins and holders.count == 0 and redis.call('ZCARD', QUEUE) == 0 then
+      pins.delete_if_empty()
+    end
+    local left = awaited_left()
+    local awaited = (reply[1] == 'waiting' or reply[1] == 'busy') and left or 0
+    -- Report the server's mode in the first reply that a client may act on, so that it detects a cluster.
+    local may_be_first = request.operation == 'ask' and reply[1] ~= 'waiting'
+      or request.operation == 'renew' and not request.token
+    -- With the nested reply first, Redis 6.2 sends all of it in one write. A second write fails if the client has left,
+    -- and the server then discards the release that the client sent last.
+    local own = leased and leased.text or ''
+    return {
+      reply, 'recovery', put_off, awaited, recovery.reclaim, has_pins and 1 or 0, own, table.concat(unwoken, ' '),
+      may_be_first and server.mode() or '', server.recent_promotion(),
+    }
+  end
+end
+
+-- What a request does if a holder may be missing.
+on_demand(recovery, function()
+  local PROVEN = 1
+  local UNPROVEN = 2
 
   -- Whether an exclusive grant came after the grant of `e`. A shared claim may have got its token while the last token
   -- was lost, so its start is compared too: a token is at least the time of its grant.
@@ -33,12 +173,8 @@ do
     return e.token < holders.last_token and (e.limit == 1 or e.since * 1000 <= holders.last_token)
   end
 
-  local function has_lost_hash()
-    return holders.foreign and value == MARKER and redis.call('HLEN', HOLDERS) == 0
-  end
-
   local function await(claim_id, ends)
-    may_await = true
+    recovery.may_await = true
     redis.call('ZADD', AWAITED, int(math.max(ends, tonumber(redis.call('ZSCORE', AWAITED, claim_id) or 0))), claim_id)
     expire_with_last(AWAITED)
   end
@@ -55,39 +191,6 @@ do
     end
   end
 
-  -- Prunes AWAITED, the lost holders that have yet to reclaim. Returns the longest remaining wait for any holder, and
-  -- for any holder without an entry.
-  local function awaited_left()
-    local all = may_await and redis.call('ZRANGE', AWAITED, '0', '-1', 'WITHSCORES') or {}
-    local left = 0
-    local blocked = 0
-    for at = 1, #all, 2 do
-      local claim_id = all[at]
-      local ends = tonumber(all[at + 1])
-      local total = tonumber(string.match(claim_id, '^count:(%d+)$') or '')
-      if ends <= now or has_tombstone(claim_id) or total and holders.count + redis.call('ZCARD', GONE) >= total then
-        redis.call('ZREM', AWAITED, claim_id)
-      else
-        left = math.max(left, ends - now)
-        if ends - now > blocked and not holders.find(claim_id) then
-          blocked = ends - now
-        end
-      end
-    end
-    may_await = left > 0
-    return left, blocked
-  end
-
-  -- How much longer missing holders block the whole key.
-  function recovery.blocked_left()
-    return select(2, awaited_left())
-  end
-
-  -- Whether a grace or a missing holder blocks new grants.
-  function recovery.is_on()
-    return AWAITED and (server.grace_left() > 0 or recovery.blocked_left() > 0)
-  end
-
   -- Whether the stored token proves that no grant followed `token`. An exclusive token from before this server became
   -- master proves nothing, as a later token may have been lost.
   function recovery.shows_no_grant_after(token, limit)
@@ -99,9 +202,9 @@ do
 
   -- Logs that a holder has its lock again. In a grace, nobody else can have had it.
   function recovery.reclaimed(e)
-    reclaim = server.grace_left() > 0 and PROVEN or UNPROVEN
+    recovery.reclaim = server.grace_left() > 0 and PROVEN or UNPROVEN
     log.holder(e.id, e.text)
-    if reclaim == UNPROVEN then
+    if recovery.reclaim == UNPROVEN then
       return log.unproven(e)
     end
     log.event(now, 'restored', e, 'held_ms', 0)
@@ -162,7 +265,7 @@ do
     holders.revision = holders.revision + 1
   end
 
-  local function restore_pinned()
+  function recovery.restore_pinned()
     for _, e in ipairs(pins.prune()) do
       -- Discard the eviction-proof copy of a claim that has ended: rlock 0.1 ends a claim without removing the copy.
       if is_overtaken(e) or has_tombstone(e.id) and not e.is_kept then
@@ -188,7 +291,7 @@ do
     end
   end
 
-  local function restore_own(e)
+  function recovery.restore_own(e)
     local held = holders.find(id)
     -- The server may have gone back to an earlier grant to this claim, with another slot.
     local is_held = held and (held.since >= e.since or options.of(held.tail).slot == options.of(e.tail).slot)
@@ -297,20 +400,7 @@ do
     return true
   end
 
-  local function token_created_at()
-    return tonumber(redis.call('GET', CREATED) or '') or 0
-  end
-
-  local function note_token_creation(is_waiting)
-    if lacked_token and holders.last_token < now_us and redis.call('GET', TOKEN) then
-      redis.call('SET', CREATED, int(now), 'PX', TOMBSTONE)
-    elseif is_waiting and token_created_at() > now then
-      -- Delete a creation time in the future (the clock was set back), which would look like a new data loss.
-      redis.call('DEL', CREATED)
-    end
-  end
-
-  local function restore_from_waiter(seen)
+  function recovery.restore_from_waiter(seen)
     local oldest = seen[1]
     local has_gone_back = holders.last_token < oldest.token and holders.last_token > 0
     local has_forgotten = holders.last_token < oldest.token or not redis.call('GET', TOKEN)
@@ -340,86 +430,4 @@ do
       await('count:' .. witness.count, now + longest)
     end
   end
-
-  -- Restores lost holders from their eviction-proof copies and from what the client saw. Runs before every operation.
-  function recovery.restore(name)
-    if not AWAITED then
-      return
-    end
-    -- The grace of a promoted server runs from the first request, even one that needs no grant.
-    server.promoted_at()
-    awaited_left()
-    if pins.exist() and (kind == 'none' or has_lost_hash()) then
-      restore_pinned()
-    end
-    local seen = {}
-    -- Fast path: restore nothing if the key holds exactly the entry that its holder remembers.
-    local is_intact = witness.kind == 'own' and sole and sole.text == witness.entries[1]
-    for at = 1, is_intact and 0 or #witness.entries do
-      seen[#seen + 1] = parse(witness.entries[at])
-    end
-    if seen[1] and witness.kind ~= 'own' then
-      restore_from_waiter(seen)
-    elseif seen[1] and own_tombstone ~= 'dropped' then
-      restore_own(seen[1])
-    end
-    -- Only a renewal, or a request that reports its own lease, counts as a reclaim. Any other acquire request just
-    -- takes up a grant, and the remaining requests may be an operator's.
-    local is_holder = witness.kind == 'own' or name == 'renew'
-    local is_awaited = awaited_left() > 0 and (is_holder or name == 'ask') and redis.call('ZSCORE', AWAITED, id)
-    if is_awaited and holders.find(id) then
-      redis.call('ZREM', AWAITED, id)
-      local held = holders.find(id)
-      if is_holder then
-        recovery.reclaimed(held)
-      elseif held.limit == 1 then
-        -- Issue a new token: the command has not started, and a later token may have been used meanwhile.
-        holders.keep_token(math.max(holders.last_token + 1, now_us))
-        held.token = holders.last_token
-        holders.put(held)
-      end
-    end
-  end
-
-  -- Returns how long a refused operation is deferred by recovery, or 0 if recovery is not the cause.
-  function recovery.delay(name, status)
-    if not AWAITED then
-      return 0
-    end
-    local is_refused = status == 'waiting' or status == 'busy'
-    if name == 'ask' and is_refused and holders.fits(request.limit) then
-      return server.grace_left()
-    end
-    local may_be_restored = name == 'renew' and status == 'gone' and not own_tombstone and not holders.find(id)
-      and options.may_take_back(options.of(new_entry().tail).slot)
-    local lacks_last_token = request.token and request.token < holders.last_token
-    if may_be_restored and not lacks_last_token and holders.fits(request.limit) then
-      return math.max(server.grace_left(), recovery.blocked_left())
-    end
-    return 0
-  end
-
-  -- Runs after every operation, and wraps its reply. `leased` is the client's entry, if it holds.
-  function recovery.wrap(reply, put_off, leased)
-    if not AWAITED then
-      return reply
-    end
-    note_token_creation(reply[1] == 'waiting')
-    local has_pins = pins.exist()
-    if has_pins and holders.count == 0 and redis.call('ZCARD', QUEUE) == 0 then
-      pins.delete_if_empty()
-    end
-    local left = awaited_left()
-    local awaited = (reply[1] == 'waiting' or reply[1] == 'busy') and left or 0
-    -- Report the server's mode in the first reply that a client may act on, so that it detects a cluster.
-    local may_be_first = request.operation == 'ask' and reply[1] ~= 'waiting'
-      or request.operation == 'renew' and not request.token
-    -- With the nested reply first, Redis 6.2 sends all of it in one write. A second write fails if the client has left,
-    -- and the server then discards the release that the client sent last.
-    local own = leased and leased.text or ''
-    return {
-      reply, 'recovery', put_off, awaited, reclaim, has_pins and 1 or 0, own, table.concat(unwoken, ' '),
-      may_be_first and server.mode() or '', server.recent_promotion(),
-    }
-  end
-end
+end)

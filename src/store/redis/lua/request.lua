@@ -11,6 +11,20 @@ local AGE, STEP
 -- pins.lua fills this in. totals.lua comes before it, and needs it too.
 local pins
 
+local ON_DEMAND = {
+  __index = function(part, name)
+    setmetatable(part, nil).define()
+    return part[name]
+  end,
+}
+
+-- Has `define` add the remaining members of `part` when a missing one is first read. The server runs the whole script
+-- for each request, and pays for every function that it defines, even if nothing calls it.
+local function on_demand(part, define)
+  part.define = define
+  setmetatable(part, ON_DEMAND)
+end
+
 -- All times are in milliseconds.
 local request
 do
@@ -22,14 +36,17 @@ do
   local WITNESSED_ENTRIES = 19
 
   local most_entries, entry_age, totals_age, logged, operation, id, ttl = unpack(ARGV)
-  local filings, note = string.match(logged, '^([^\n]*)\n?(.*)$')
+  -- A plain search is faster than a pattern.
+  local first_end = string.find(logged, '\n', 1, true) or 0
+  local second_end = string.find(logged, '\n', first_end + 1, true) or 0
   request = {
     -- The limits of the log, as text.
     retention = { entries = most_entries, age = entry_age, totals_age = totals_age },
     -- An entry for the log, as JSON that starts with its result, or else empty.
-    note = note,
-    -- How to file that entry, and a loss, as JSON. Empty if the client does not fold.
-    filings = filings,
+    note = string.sub(logged, second_end + 1),
+    -- How to file that entry, and how to file losses, as JSON. Both are empty if the client does not fold.
+    note_filing = string.sub(logged, first_end + 1, second_end),
+    loss_filings = string.sub(logged, 1, first_end),
     -- ask (acquire), renew, amend, finish, drop (release), condemn (revoke), append or fold.
     operation = operation,
     id = id,

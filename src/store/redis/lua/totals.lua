@@ -1,30 +1,40 @@
 
--- TOTALS, which is JSON. The script keeps its counters. All other members are the client's: the script only puts entries
--- into the member `queue`, and a client folds them in. The client also says how: see `Filing` in queue.rs.
+-- TOTALS, which is JSON. The script keeps its counters. All other members are the client's: the script only puts
+-- entries into the member `queue`, and a client folds them in. The client also says how: see `Filing` in queue.rs.
 
-local totals = {}
-do
+-- How long the totals last at least, if their fold has asked for `extra_ms`.
+local LONG_AGE = 34560000000
+
+local totals = {
+  LONGEST_AGE = math.max(tonumber(request.retention.totals_age), LONG_AGE),
+  -- The text that this request has stored, and what the client should do: 'fold' it, or 'look' whether that matters.
+  stored = false,
+  demand = false,
+}
+
+-- Whether a TTL would let the server evict a key. What raises an alarm then has none, and sweep.rs removes it.
+function totals.is_ttl_unsafe()
+  return PINS and pins.are_needed()
+end
+
+-- Adds the totals to a reply, if the client should fold them and has said that it can.
+function totals.wrap(reply)
+  return totals.demand and request.loss_filings ~= '' and { reply, totals.demand, totals.stored } or reply
+end
+
+on_demand(totals, function()
   local COUNTERS = {
     'runs', 'held', 'waited', 'already_done', 'timeouts', 'unproven_reclaims', 'last_run_ms', 'blocked_ms', 'recent',
     'finished', 'lost', 'kept_ms',
   }
-  -- How long the totals last at least, if their fold has asked for `extra_ms`.
-  local LONG_AGE = 34560000000
   local FOLD_EVERY = 16
   local MOST_QUEUED = 256
   -- The priorities above 0, as `FoldUrgency` describes them.
   local IF_WATCHED, AT_ONCE, VITAL = 1, 2, 3
   -- Ends the text. Any other writer drops it, and so shows that it has overtaken the queue.
   local SIGNATURE = '\n'
-  -- The text that this request has stored, and what the client should do: 'fold' it, or 'look' whether that matters.
-  local stored, demand
-
-  totals.LONGEST_AGE = math.max(tonumber(request.retention.totals_age), LONG_AGE)
-
-  -- Whether a TTL would let the server evict a key. What raises an alarm then has none, and sweep.rs removes it.
-  function totals.is_ttl_unsafe()
-    return PINS and pins.are_needed()
-  end
+  -- The queue's items are written last, between these two.
+  local BEFORE_ITEMS, AFTER_ITEMS = ',"items":[', ']}}' .. SIGNATURE
 
   local function is_queue(queue)
     if type(queue) ~= 'table' or type(queue.version) ~= 'number' or type(queue.count) ~= 'number' then
@@ -38,9 +48,52 @@ do
     return true
   end
 
-  function totals.read(now)
-    local text = redis.call('GET', TOTALS)
-    local is_json, all = pcall(cjson.decode, text or '{}')
+  -- Decodes all but the items, which are most of the text, and notes in `queue.unread` where they are. Returns nil if
+  -- they may matter: if one is urgent, their fold is overdue, or another writer has stored the text.
+  local function decode_without_items(text)
+    local at = string.sub(text, -#AFTER_ITEMS) == AFTER_ITEMS and string.find(text, BEFORE_ITEMS, 1, true)
+    -- Only a name can match, since a quote inside a string is escaped.
+    local function find(member)
+      return string.find(text, member, at, true)
+    end
+    local number_at = at and find('number":')
+    if not number_at or find('priority":' .. AT_ONCE) or find('priority":' .. VITAL) then
+      return nil
+    end
+    local first = tonumber(string.match(text, '^number":(%d*)', number_at))
+    local is_json, all = pcall(cjson.decode, string.sub(text, 1, at - 1) .. '}}')
+    if first and is_json and all.runs and is_queue(all.queue) and all.queue.count - first < FOLD_EVERY then
+      all.queue.unread = { text = text, from = at + #BEFORE_ITEMS, count = all.queue.count - first + 1 }
+      return all
+    end
+  end
+
+  -- Encodes the totals with the queue's items last, and the unread ones copied as text.
+  local function encode(all)
+    local queue = all.queue
+    local items, unread = queue.items, queue.unread
+    if not (unread or items and items[1]) then
+      return cjson.encode(all) .. SIGNATURE
+    end
+    all.queue, queue.items, queue.unread = nil, nil, nil
+    local others, of_queue = string.sub(cjson.encode(all), 1, -2), string.sub(cjson.encode(queue), 1, -2)
+    all.queue, queue.items, queue.unread = queue, items, unread
+
+    local earlier = unread and string.sub(unread.text, unread.from, -#AFTER_ITEMS - 1) or ''
+    local later = items and string.sub(cjson.encode(items), 2, -2) or ''
+    local comma = unread and items and ',' or ''
+    return others .. ',"queue":' .. of_queue .. BEFORE_ITEMS .. earlier .. comma .. later .. AFTER_ITEMS
+  end
+
+  -- Reads the totals. A caller whose own item has a `priority` below AT_ONCE may get earlier items unread.
+  function totals.read(now, priority)
+    local text = redis.call('GET', TOTALS) or '{}'
+    local routine = priority and priority < AT_ONCE and decode_without_items(text)
+    if routine then
+      return routine
+    end
+
+    local is_json, all = pcall(cjson.decode, text)
     if not (is_json and type(all) == 'table' and all.runs) then
       return { runs = {}, finished = '', lost = '', queue = { version = now, count = 0 } }
     end
@@ -73,18 +126,18 @@ do
     local extra_ms = queue.extra_ms or is_due and 0
     local age = extra_ms and totals.LONGEST_AGE + extra_ms or tonumber(request.retention.totals_age)
     all.expires_ms = extra_ms and totals.is_ttl_unsafe() and now + age or nil
-    local text = cjson.encode(all) .. SIGNATURE
+    local text = encode(all)
     redis.call('SET', TOTALS, text, unpack(all.expires_ms and {} or { 'PX', string.format('%.0f', age) }))
 
-    stored = text
-    if is_due or #items >= FOLD_EVERY then
-      demand = 'fold'
+    totals.stored = text
+    if is_due or #items + (queue.unread and queue.unread.count or 0) >= FOLD_EVERY then
+      totals.demand = 'fold'
     elseif queue.is_watched and items[1] and items[#items].priority == IF_WATCHED then
-      demand = 'look'
+      totals.demand = 'look'
     end
   end
 
-  -- Follows `path` as far as it leads through objects. Returns the last of those, and the place of its member in `path`.
+  -- Follows `path` as far as it leads through objects. Returns the last object, and the place of its member in `path`.
   local function follow(all, path)
     local parent, at = all, 1
     while at < #path and type(parent[path[at]]) == 'table' do
@@ -161,12 +214,16 @@ do
   -- Stores what a client has folded, with the counters and the items that have come since. If another fold or writer
   -- was quicker, the client gets the new text, unless its items are gone.
   function totals.store_fold(fold, now)
-    local old = totals.read(now)
+    local old = totals.read(now, 0)
+    -- The items matter only if the fold has not seen just these.
+    if old.queue.version ~= fold.version or old.queue.count ~= fold.last then
+      old = totals.read(now)
+    end
     local items = old.queue.items or {}
     if old.queue.version ~= fold.version then
       if old.queue.is_overtaken or items[1] and items[1].number <= fold.last then
         totals.write(old, now)
-        demand = 'fold'
+        totals.demand = 'fold'
       end
       return
     end
@@ -185,11 +242,6 @@ do
     end
     totals.write(new, now)
     -- The later items are their own clients' work.
-    demand = nil
+    totals.demand = false
   end
-
-  -- Adds the totals to a reply, if the client should fold them and has said that it can.
-  function totals.wrap(reply)
-    return demand and request.filings ~= '' and { reply, demand, stored } or reply
-  end
-end
+end)

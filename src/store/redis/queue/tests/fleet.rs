@@ -25,8 +25,8 @@ const NEW: &str = concat!(
     include_str!("../../lua/totals.lua"),
     include_str!("../../lua/log.lua")
 );
-/// The same parts of 0.8.0's script. It takes the entry without the line before it.
-const OLD: &str = concat!("ARGV[4] = string.match(ARGV[4], '\\n(.*)')\n", include_str!("log-0.8.0.lua"));
+/// The same parts of 0.8.0's script. It takes the entry without the lines before it.
+const OLD: &str = concat!("ARGV[4] = string.match(ARGV[4], '.*\\n(.*)')\n", include_str!("log-0.8.0.lua"));
 
 /// Logs one event, or stores a fold, in place of the locking rule.
 const DRIVER: &str = "
