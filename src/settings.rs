@@ -170,13 +170,11 @@ impl Settings {
         let file = file?;
 
         let top_level = jobs::top_level(cli, &file);
-        if zone::is_needed_by(&cli.task) {
-            // An invalid timeout in the file is reported below.
-            zone::load(store::store_timeout(&cli.global, &top_level).unwrap_or(limit).max(LEAST_FILE_TIMEOUT))?;
-        }
         store::choice(&cli.global, &top_level).install();
 
-        let (mut settings, task) = resolve(cli, file, started)?;
+        // An invalid timeout in the file is reported by `resolve`.
+        let limit = store::store_timeout(&cli.global, &top_level).unwrap_or(limit).max(LEAST_FILE_TIMEOUT);
+        let (mut settings, task) = zone::within(limit, &cli.task, || resolve(cli, file, started))?;
         // `doctor` reports the missing store as a finding.
         if cli.global.url.is_none() && top_level.in_file(table::URL).is_none() && !matches!(task, Task::Doctor(_)) {
             default_store::check(&cli.global)?;

@@ -16,7 +16,7 @@ use crate::exit::{Error, ExitKind};
 use crate::job::OncePer;
 use crate::job::once::ambiguity::Ambiguity;
 use crate::job::once::edit::Cadence;
-use crate::job::once::invocation::Invocation;
+use crate::job::once::invocation::{Invocation, may_have_clock};
 use crate::job::once::{LONGEST_ID, Once};
 use crate::job::schedule::cron::Schedule;
 use crate::job::schedule::period::{Interval, Period};
@@ -45,12 +45,12 @@ pub(super) fn resolve(
     let mut once = match (&args.once, sources.value(table::ONCE_PER, args.once_per.as_ref())?) {
         (Some(text), _) => OnceSettings {
             work: work(id(&Given::from_cli("--once", text))?, Duration::ZERO),
-            invocation: invocation(None, started),
+            invocation: invocation(None, Zone::local(), started),
             rule: None,
             period_begins_ms: None,
         },
         (_, Some(period)) => {
-            let mut invocation = invocation(Some(&period), started);
+            let mut invocation = invocation(Some(&period), Zone::local(), started);
             let now = invocation.now;
             let zone = if matches!(period, Period::Fixed(_)) { TimeZone::UTC } else { invocation.zone.clone() };
             let beyond = || ExitKind::Config.error(format!("--once-per has no period at {now}; set this host's clock"));
@@ -98,17 +98,19 @@ pub(super) fn add_checksums(run: &mut RunSettings, started: Duration) {
     if args.is_empty() {
         return;
     }
-    let invocation = run.once.as_ref().map_or_else(|| invocation(None, started), |once| once.invocation.clone());
+    // Most lines can have no date or time, and so need no zone's file.
+    let zone = || if args.iter().any(|arg| may_have_clock(arg)) { Zone::local() } else { Zone::utc() };
+    let invocation = run.once.as_ref().map_or_else(|| invocation(None, zone(), started), |it| it.invocation.clone());
     let (checksum, words) = (invocation.command_checksum(&args), invocation.words_checksum(&args));
     run.clock_parts = if run.once.is_some() && words.is_some() { invocation.clock_parts(&args) } else { None };
     run.command_checksum = Some(checksum);
     run.words_checksum = words;
 }
 
-fn invocation(period: Option<&Period>, started: Duration) -> Invocation {
+fn invocation(period: Option<&Period>, zone: Zone, started: Duration) -> Invocation {
     let now = Timestamp::UNIX_EPOCH.checked_add(started).unwrap_or(Timestamp::MAX);
     let mut warnings = Vec::new();
-    let zone = Zone::local().or_utc("the job's periods", &mut warnings);
+    let zone = zone.or_utc("the job's periods", &mut warnings);
     let is_local = period.is_some_and(|period| !matches!(period, Period::Fixed(_)));
     let ambiguities = warnings.into_iter().filter(|_| is_local).map(Ambiguity::Setting).collect();
     let cadence = period.and_then(|period| Cadence::new(period.clone(), zone.clone(), now));

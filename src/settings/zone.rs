@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::env;
 use std::io::Read as _;
 use std::path::Path;
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
@@ -28,11 +28,10 @@ const POSIX_UTC: &str = "UTC0";
 /// The zone names that mean UTC, and so need no zone file.
 const NAMES_OF_UTC: [&str; 5] = ["", "UTC", "Etc/UTC", "GMT", "Etc/GMT"];
 
-static ZONES: LazyLock<Zones> = LazyLock::new(|| Zones {
-    cron_tz: Zone::of_variable("CRON_TZ"),
-    tz: Zone::of_variable("TZ"),
-    host: Zone::of_host(),
-});
+/// How long the zones' files may take to read.
+static LIMIT: OnceLock<Duration> = OnceLock::new();
+/// The zones, from their first use on; `None` if their files hang.
+static ZONES: OnceLock<Option<Zones>> = OnceLock::new();
 
 /// The zones that this process can see. Their files are read once.
 #[derive(Clone)]
@@ -43,6 +42,10 @@ struct Zones {
 }
 
 impl Zones {
+    fn read() -> Self {
+        Self { cron_tz: Zone::of_variable("CRON_TZ"), tz: Zone::of_variable("TZ"), host: Zone::of_host() }
+    }
+
     fn local(&self) -> &Zone {
         self.tz.as_ref().unwrap_or(&self.host)
     }
@@ -53,7 +56,10 @@ fn zones() -> Cow<'static, Zones> {
     if let Some(posix) = crate::testing::host::read(|host| host.zone.clone()) {
         return Cow::Owned(Zones { cron_tz: None, tz: None, host: Zone::new(HOST_ZONE.into(), parse(&posix)) });
     }
-    Cow::Borrowed(&ZONES)
+    match ZONES.get_or_init(|| file::read_within(LIMIT.get().copied().unwrap_or(Duration::MAX), Zones::read)) {
+        Some(zones) => Cow::Borrowed(zones),
+        None => Cow::Owned(Zones { cron_tz: None, tz: None, host: Zone::utc() }),
+    }
 }
 
 /// By how many seconds local time is ahead of UTC, at `ms` since 1970.
@@ -61,26 +67,32 @@ pub(crate) fn utc_offset(ms: u64) -> i32 {
     zones().local().offset_at(Duration::from_millis(ms))
 }
 
-/// Whether `task` counts in local time, or prints it.
-pub(super) fn is_needed_by(task: &TaskArgs) -> bool {
+/// Whether `task` uses local time after its settings are resolved.
+fn is_needed_later(task: &TaskArgs) -> bool {
     match task {
-        TaskArgs::Run(_)
-        | TaskArgs::Hold(_)
-        | TaskArgs::Monitor(_)
-        | TaskArgs::Freeze(_)
-        | TaskArgs::Unfreeze(_)
-        | TaskArgs::Doctor(_) => true,
+        TaskArgs::Monitor(_) | TaskArgs::Freeze(_) | TaskArgs::Unfreeze(_) | TaskArgs::Doctor(_) => true,
         TaskArgs::Inspect { watch, .. } | TaskArgs::List { watch, .. } => *watch,
         _ => false,
     }
 }
 
-/// Reads the zones' files within `limit`. Going on without them could put a run into the wrong period.
-pub(super) fn load(limit: Duration) -> Result<(), Error> {
-    file::read_within(limit, || _ = zones()).ok_or_else(|| {
+/// Calls `resolve`, and fails if that or `task` needs a zone whose file cannot be read within `limit`. Going on without
+/// it could put a run into the wrong period.
+pub(super) fn within<T>(
+    limit: Duration,
+    task: &TaskArgs,
+    resolve: impl FnOnce() -> Result<T, Error>,
+) -> Result<T, Error> {
+    let limit = *LIMIT.get_or_init(|| limit);
+    if is_needed_later(task) {
+        zones();
+    }
+    let resolved = resolve();
+    if let Some(None) = ZONES.get() {
         let what = format!("the time zone's file (see TZ, TZDIR and {HOST_ZONE})");
-        ExitKind::Config.error(format!("cannot read {what} within {}; {}", short(limit), file::HUNG))
-    })
+        return Err(ExitKind::Config.error(format!("cannot read {what} within {}; {}", short(limit), file::HUNG)));
+    }
+    resolved
 }
 
 /// A requested time zone, with its rules if they were found.

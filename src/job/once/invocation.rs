@@ -19,6 +19,11 @@ const CLOCK_PARTS: [&str; 9] = ["%H", "%I", "%M", "%d", "%j", "%u", "%w", "%a", 
 /// How many seconds before rlock's start the shell may have expanded a `$(date)` in the command line.
 const LONGEST_LAUNCH_SECS: i64 = 2;
 
+/// Whether `word` has as many digits as the shortest of [`CLOCK_FORMS`].
+pub(crate) fn may_have_clock(word: &[u8]) -> bool {
+    word.iter().filter(|byte| byte.is_ascii_digit()).count() >= "HHMM".len()
+}
+
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Invocation {
     /// The wall clock at rlock's start.
@@ -92,7 +97,7 @@ impl Invocation {
         let given: Vec<String> = args.iter().map(|arg| String::from_utf8_lossy(arg).into()).collect();
         let readings = LazyCell::new(|| self.readings(&CLOCK_FORMS));
         let mut words = given.clone();
-        for word in words.iter_mut().filter(|word| word.contains(|c: char| c.is_ascii_digit())) {
+        for word in words.iter_mut().filter(|word| may_have_clock(word.as_bytes())) {
             for reading in readings.iter() {
                 if word.contains(reading) {
                     *word = word.replace(reading, "\0");

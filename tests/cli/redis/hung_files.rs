@@ -36,9 +36,10 @@ fn a_zone_file_that_hangs_is_78_but_keeps_nobody_from_freeing_a_key() {
     let fixture = super::Fixture::single();
     let start =
         |line| hung(&fixture, &format!("--store-timeout=2 {line}")).env("TZ", fixture.path("hung/zone")).start();
-    for run in ["run -kjob echo", "run -kjob --once-per=day echo", "status", "history --since=today"].map(start) {
+    for run in ["run -kjob echo 02:30", "run -kjob --once-per=day echo", "status", "history --since=today"].map(start) {
         run.done().assert_message(78, &["the time zone's file", "within 2s; check whether its file system hangs"]);
     }
+    start("run -kjob true db1").done().is(0, "");
     fixture.fifo("fifo");
     let on_fifo = fixture.run("daily", &["--once-per=day", "true"]).env("TZ", fixture.path("fifo"));
     on_fifo.done().assert_only_message(0, "is not known here, so the job's periods count in UTC");
