@@ -1,6 +1,6 @@
 //! Nested runs: `RLOCK_CLAIM` lists the claims that enclosing runs hold, outermost first.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::{fmt, iter};
 
 use nix::unistd::{Pid, getppid};
@@ -63,11 +63,8 @@ impl ClaimList {
     /// Appends `claims`, skipping duplicates.
     #[must_use]
     pub fn with(mut self, claims: impl IntoIterator<Item = (ClaimId, Key)>) -> Self {
-        for claim in claims {
-            if !self.0.contains(&claim) {
-                self.0.push(claim);
-            }
-        }
+        let mut listed: HashSet<_> = self.0.iter().cloned().collect();
+        self.0.extend(claims.into_iter().filter(|claim| listed.insert(claim.clone())));
         self
     }
 }
@@ -91,11 +88,17 @@ pub(crate) fn turns() -> Vec<ClaimId> {
 
 /// The pids of the runs whose commands this process descends from, whatever the environment says.
 pub fn enclosing_runs() -> Vec<Pid> {
-    let is_keeper = |pid: &Pid| Stat::of(*pid).is_some_and(|stat| proc::is_keeper_name(&stat.comm));
-    iter::successors(Some(getppid()), |pid| proc::parent_of(*pid))
-        .filter(is_keeper)
-        .filter_map(proc::parent_of)
-        .collect()
+    runs_among(ancestors()).collect()
+}
+
+/// This process's ancestors, nearest first, read as the iterator advances.
+pub(crate) fn ancestors() -> impl Iterator<Item = Stat> {
+    iter::successors(Stat::of(getppid()), |stat| Stat::of(stat.parent))
+}
+
+/// The pids of the runs whose keepers are among `processes`.
+pub(crate) fn runs_among(processes: impl Iterator<Item = Stat>) -> impl Iterator<Item = Pid> {
+    processes.filter(|stat| proc::is_keeper_name(&stat.comm)).map(|keeper| keeper.parent)
 }
 
 #[cfg(test)]

@@ -81,29 +81,36 @@ impl Turns {
     fn read(&self, number: u32) -> io::Result<Option<Turn>> {
         let value = |fact| self.board.value(number, fact);
         let slot = value(Fact::Slot)?;
-        let (Some(parent), Some(limit), Some(passed_on)) =
-            (value(Fact::Parent)?, value(Fact::Limit)?, value(Fact::PassedOn)?)
-        else {
-            return Ok(None);
-        };
+        let [limit, passed_on] =
+            [value(Fact::Limit)?, value(Fact::PassedOn)?].map(|limit| limit.map_or(Limit::EXCLUSIVE, Limit::from));
+        // Read the parent last: if it still stands, no other fact was missing because the turn has ended.
+        let Some(parent) = value(Fact::Parent)? else { return Ok(None) };
         let [id, parent] = [number, parent].map(|number| self.id_of(number));
-        Ok(Some(Turn { id, parent, limit: limit.into(), passed_on: passed_on.into(), slot }))
+        Ok(Some(Turn { id, parent, limit, passed_on, slot }))
     }
 
     /// Puts a turn on the board. Its siblings see it last, so they never read a part of it.
     fn keep(&self, turn: &Turn) -> io::Result<()> {
         let [number, parent] = [turn.id, turn.parent].map(|id| self.number_of(id).unwrap_or(CLAIM));
         turn.slot.iter().try_for_each(|slot| self.board.put(number, Fact::Slot, *slot))?;
+        // An exclusive limit goes without saying, since each fact slows down all the others.
+        for (fact, limit) in [(Fact::Limit, turn.limit), (Fact::PassedOn, turn.passed_on)] {
+            if limit != Limit::EXCLUSIVE {
+                self.board.put(number, fact, limit.into())?;
+            }
+        }
         self.board.put(number, Fact::Parent, parent)?;
-        self.board.put(number, Fact::Limit, turn.limit.into())?;
-        self.board.put(number, Fact::PassedOn, turn.passed_on.into())?;
         self.board.put(parent, Fact::Child, number)
     }
 
     /// Returns the innermost of `ids` that is a turn which a run has, and then its ancestors.
     pub(crate) fn lineage(&self, ids: &[ClaimId]) -> io::Result<Vec<Turn>> {
-        let mut longest = Vec::new();
+        let mut longest: Vec<Turn> = Vec::new();
         for id in ids {
+            // An ancestor's lineage is shorter.
+            if longest.iter().any(|turn| turn.id == *id) {
+                continue;
+            }
             let mut lineage = Vec::new();
             let mut seen = HashSet::from([CLAIM]);
             let mut next = self.number_of(*id);

@@ -140,7 +140,7 @@ impl Enclosing {
         let is_own_scripts = |hold: &Pid| Mark::served_by(*hold).is_some_and(Mark::is_in_lineage);
         let holds = Register::Holds.of(slice::from_ref(key)).into_iter().filter(is_own_scripts);
         let used = self.runs().iter().copied().chain(holds).flat_map(ClaimFile::all_used_by);
-        used.chain(inherited::turns()).collect()
+        used.chain(inherited::turns().into_iter().rev()).collect()
     }
 
     /// Returns the inherited claims to pass on to the command, without the released ones. A released claim stays in a

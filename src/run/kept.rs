@@ -4,9 +4,7 @@
 //! work of its command. Any other claim around it *may* stay held: a script can release its `acquire` or `hold`
 //! whenever it likes, and nothing shows whether it waits for this run.
 
-use std::iter;
-
-use nix::unistd::Pid;
+use std::collections::HashSet;
 
 use super::context::RunContext;
 use super::members::{Member, StoreLevel};
@@ -15,12 +13,12 @@ use crate::child::mark::Mark;
 use crate::claim::{ClaimId, metadata};
 use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ShellJob};
-use crate::lock::inherited::ClaimList;
+use crate::lock::inherited::{self, ClaimList};
 use crate::lock::turns::TurnNote;
 use crate::sys;
 use crate::sys::descriptors::Descriptor;
 use crate::sys::dispositions::Dispositions;
-use crate::sys::proc::{self, Stat};
+use crate::sys::proc::Stat;
 
 /// How many claims a waiter lists. Each request about a holder carries its metadata, so that must stay small.
 const MOST_LISTED: usize = 8;
@@ -41,11 +39,29 @@ impl KeptClaims {
             return Self::default();
         }
         let inherited = context.enclosing.unreleased().0.into_iter().map(|(id, _)| id);
-        let around = inherited.chain(of_scripts_holds(context)).filter_map(|id| Some((id, key_in_store(context, id)?)));
-        let around = ClaimList::default().with(around.filter(|(_, key)| !context.run.keys.contains(key)));
-        let used = if around.0.is_empty() { Vec::new() } else { of_awaiting_runs(context) };
-        let (awaiting, possible) = around.0.into_iter().partition(|(id, _)| used.contains(id));
-        Self { own: context.members.references(), awaiting: ClaimList(awaiting), possible: ClaimList(possible) }
+        let mut seen = HashSet::new();
+        let around: Vec<_> = inherited.chain(of_scripts_holds(context)).filter(|id| seen.insert(*id)).collect();
+        let to_list =
+            |id: &ClaimId| Some((*id, key_in_store(context, *id)?)).filter(|(_, key)| !context.run.keys.contains(key));
+
+        // Look no further out than the list can reach, since each run around this one takes reads of /proc.
+        let mut used = HashSet::new();
+        if around.iter().any(|id| to_list(id).is_some()) {
+            for ids in of_awaiting_runs(context) {
+                used.extend(ids.into_iter().filter(|id| seen.contains(id) && to_list(id).is_some()));
+                if used.len() >= MOST_LISTED {
+                    break;
+                }
+            }
+        }
+
+        let (awaiting, possible): (Vec<_>, Vec<_>) = around.into_iter().partition(|id| used.contains(id));
+        let listed = |ids: Vec<ClaimId>, most| ClaimList(ids.iter().filter_map(to_list).take(most).collect());
+        Self {
+            own: context.members.references(),
+            awaiting: listed(awaiting, MOST_LISTED),
+            possible: listed(possible, MOST_LISTED.saturating_sub(used.len())),
+        }
     }
 
     /// Adds to the `metadata` of `member` the claims that stay held while that claim waits.
@@ -67,19 +83,19 @@ fn key_in_store(context: &RunContext<'_>, id: ClaimId) -> Option<Key> {
     Key::parse(&info.key).ok().filter(|_| info.store == context.settings.store.url.name())
 }
 
-/// The claims of the runs around this one that cannot end before it. The search ends at a process that may end this
-/// run's wait, or at a run that does not wait.
-fn of_awaiting_runs(context: &RunContext<'_>) -> Vec<ClaimId> {
+/// The claims of each run around this one that cannot end before it, innermost first. The search ends at a process that
+/// may end this run's wait, or at a run that does not wait.
+fn of_awaiting_runs(context: &RunContext<'_>) -> impl Iterator<Item = Vec<ClaimId>> {
     // With `--no-reenter`, a run counts as a daemon of a run around it that has one of its keys.
-    let shares_key = context.enclosing.unreleased().0.iter().any(|(_, key)| context.run.keys.contains(key));
-    let is_rival = shares_key && !context.run.reenter;
-    let Some(job) = context.work.shell_job(context.run).filter(|_| !is_rival) else { return Vec::new() };
+    let shares_key = || context.enclosing.unreleased().0.iter().any(|(_, key)| context.run.keys.contains(key));
+    let is_rival = !context.run.reenter && shares_key();
+    let job = context.work.shell_job(context.run).filter(|_| !is_rival);
 
-    let ancestors = iter::successors(proc::parent_of(Pid::this()).and_then(Stat::of), |stat| Stat::of(stat.parent));
-    let waiting = ancestors.take_while(|stat| stat.comm != "timeout" && !is_background_subshell(stat));
-    let runs = waiting.filter(|stat| proc::is_keeper_name(&stat.comm)).map(|keeper| keeper.parent);
-    let used = runs.map(|run| ClaimFile::all_used_by(run).collect::<Vec<_>>());
-    used.take_while(|ids| awaits(ids, job)).flatten().collect()
+    job.into_iter().flat_map(|job| {
+        let waiting = inherited::ancestors().take_while(|stat| stat.comm != "timeout" && !is_background_subshell(stat));
+        let used = inherited::runs_among(waiting).map(|run| ClaimFile::all_used_by(run).collect::<Vec<_>>());
+        used.take_while(move |ids| awaits(ids, job))
+    })
 }
 
 /// Whether this is bash's subshell for a function or a list with `&`. It ignores QUIT, but does not pass that on.
