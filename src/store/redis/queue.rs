@@ -14,6 +14,7 @@
 mod tests;
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -107,8 +108,11 @@ impl Filing {
 /// Tells the script how to file a loss that it may find, and the entry `note`. Each has a line of JSON, so that the
 /// script decodes only what it needs.
 pub(super) fn filings(note: Option<&LogEntry>) -> String {
-    let [other, shared] = [Limit::EXCLUSIVE, Limit::SHARED].map(Filing::of_loss);
-    format!("{}\n{}", json!({"other": other, "shared": shared}), json!(note.map(Filing::of)))
+    static LOSSES: LazyLock<String> = LazyLock::new(|| {
+        let [other, shared] = [Limit::EXCLUSIVE, Limit::SHARED].map(Filing::of_loss);
+        json!({"other": other, "shared": shared}).to_string()
+    });
+    format!("{}\n{}", *LOSSES, json!(note.map(Filing::of)))
 }
 
 /// A key's totals as Redis has them.
