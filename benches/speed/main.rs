@@ -29,7 +29,7 @@ struct Options {
     #[arg(long, value_delimiter = ',', value_name = "WORDS")]
     only: Vec<String>,
     /// Lengths of the queue for hand-over
-    #[arg(long, value_delimiter = ',', default_value = "20,100,1000", value_name = "N")]
+    #[arg(long, value_delimiter = ',', default_value = "50,1000", value_name = "N")]
     waiters: Vec<std::num::NonZeroUsize>,
     /// Take this percentage of the usual number of samples
     #[arg(long, default_value = "100", value_name = "PERCENT")]

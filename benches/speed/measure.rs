@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::fs::{self, File};
 use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use rlock::clock::BootInstant;
 
 use crate::contenders::{COPIES, Lock, Setup};
 use crate::delay;
-use crate::table::{Figure, Samples};
+use crate::table::{Figure, Samples, median};
 
 /// Runs of `true` for each copy.
 const WRAPS: usize = 300;
@@ -24,7 +25,7 @@ const KEYS: usize = 10;
 /// Slow contenders take part in one round out of this many.
 const SLOW_SHARE: usize = 15;
 /// The queue with delay, and the longest one for slow contenders.
-const SHORT_QUEUE: usize = 20;
+const SHORT_QUEUE: usize = 50;
 /// rlock reaches its steady state after 100 ms, when it opens a second connection.
 const SETTLING: Duration = Duration::from_millis(150);
 
@@ -71,7 +72,7 @@ pub(crate) fn wraps(setup: &Setup, percent: usize) -> Samples {
 pub(crate) fn hand_overs(setup: &Setup, waiters: usize, percent: usize) -> Samples {
     let requests = || ["eval", "evalsha", "blpop"].map(|name| setup.redis.calls(name)).iter().sum::<u64>() as f64;
     let server_ms = || ms(ClockId::pid_cpu_clock_id(setup.redis.pid()).unwrap().now().unwrap().into());
-    // 7 queues of 20, 3 of 100 and 1 of 1000.
+    // 7 queues of 20, 4 of 50 and 1 of 1000.
     let rounds = (1000 / waiters).isqrt().clamp(1, 7);
     sample(setup, rounds * percent / 100, |row, copy, _| {
         if setup.contenders[row].is_slow() && waiters > SHORT_QUEUE {
@@ -80,13 +81,22 @@ pub(crate) fn hand_overs(setup: &Setup, waiters: usize, percent: usize) -> Sampl
         let lock = setup.lock(row, copy, &setup.redis.socket());
         let queue = Queue::fill(setup, &lock, waiters);
         let before = (requests(), server_ms());
-        let mut totals = vec![(Figure::HandOver(waiters), queue.drain_ms())];
+        let starts = queue.starts.clone();
+        let mut totals = vec![(Figure::WholeQueue(waiters), queue.drain_ms())];
         if setup.contenders[row].uses_redis() && lock.url().is_some() {
             totals.push((Figure::ServerCpu(waiters), server_ms() - before.1));
             totals.push((Figure::Requests(waiters), requests() - before.0));
         }
-        totals.into_iter().map(|(figure, total)| (figure, total / waiters as f64)).collect()
+        let means = totals.into_iter().map(|(figure, total)| (figure, total / waiters as f64));
+        means.chain(median_gap_ms(&starts).map(|gap| (Figure::HandOver(waiters), gap))).collect()
     })
+}
+
+/// The median time between two lines of `starts`, which are in nanoseconds.
+fn median_gap_ms(starts: &Path) -> Option<f64> {
+    let times: Vec<i64> = fs::read_to_string(starts).unwrap().lines().map(|line| line.parse().unwrap()).collect();
+    let gaps: Vec<_> = times.windows(2).map(|pair| (pair[1] - pair[0]) as f64 / 1e6).collect();
+    (!gaps.is_empty()).then(|| median(gaps))
 }
 
 pub(crate) fn delayed_hand_overs(setup: &Setup, percent: usize) -> Samples {
@@ -111,11 +121,13 @@ pub(crate) fn memory(setup: &Setup) -> Samples {
     })
 }
 
-/// A holder, and runs of `true` that wait for it.
+/// A holder, and runs of `date` that wait for it.
 struct Queue {
     runs: Vec<Killed>,
     /// The holder's command ends when this is closed.
     fifo: File,
+    /// The file to which each waiter's command appends the time.
+    starts: PathBuf,
 }
 
 impl Queue {
@@ -124,7 +136,9 @@ impl Queue {
         nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
         let mut runs = vec![Killed(lock.wrap(&["cat", path.to_str().unwrap()]).spawn().unwrap())];
         let fifo = until("it holds", || File::options().write(true).custom_flags(libc::O_NONBLOCK).open(&path).ok());
-        let mut waiter = lock.wrap(&["true"]);
+        let starts = path.with_extension("starts");
+        let mut waiter = lock.wrap(&["date", "+%s%N"]);
+        waiter.stdout(File::options().append(true).create(true).open(&starts).unwrap());
         runs.extend((0..waiters).map(|_| Killed(waiter.spawn().unwrap())));
         // Most tools cannot show their waiters.
         for run in &runs {
@@ -139,7 +153,7 @@ impl Queue {
             });
         }
         sleep(SETTLING);
-        Self { runs, fifo }
+        Self { runs, fifo, starts }
     }
 
     /// From the end of the holder's command until all have exited; NaN if one failed.

@@ -11,6 +11,8 @@ pub(crate) enum Figure {
     Wall,
     Cpu,
     HandOver(usize),
+    /// For each waiter.
+    WholeQueue(usize),
     /// In round trips.
     Delayed,
     Requests(usize),
@@ -25,7 +27,8 @@ impl Figure {
         match self {
             Self::Wall => "run of `true`".into(),
             Self::Cpu => "its CPU time".into(),
-            Self::HandOver(waiters) => format!("hand-over, {waiters} waiters"),
+            Self::HandOver(waiters) => format!("median hand-over, {waiters} waiters"),
+            Self::WholeQueue(waiters) => format!("whole queue of {waiters}, for each"),
             Self::Delayed => format!("hand-over at {DELAY:?} each way, in round trips"),
             Self::Requests(waiters) => format!("requests per hand-over, {waiters} waiters"),
             Self::Memory => "PSS, MiB".into(),
@@ -35,7 +38,7 @@ impl Figure {
     }
 
     fn is_relative(self) -> bool {
-        matches!(self, Self::Wall | Self::Cpu | Self::HandOver(_))
+        matches!(self, Self::Wall | Self::Cpu | Self::HandOver(_) | Self::WholeQueue(_))
     }
 }
 
@@ -105,7 +108,7 @@ fn line(first: &str, cells: impl Iterator<Item = String>) {
 }
 
 /// NaN if any value is: a failure must not pass as an outlier.
-fn median(mut values: Vec<f64>) -> f64 {
+pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     if values.iter().any(|value| value.is_nan()) {
         return f64::NAN;
     }
