@@ -391,7 +391,16 @@ impl Keeper {
     /// middle of a kill. While the command is starting, the tree includes the keeper: a stopped keeper would start the
     /// command later.
     pub fn tree(&self) -> Tree {
-        let tree = self.own_children().without(&self.update_unrelated_children()).or_script(self.script.as_ref());
+        self.tree_without(&self.update_unrelated_children())
+    }
+
+    /// [`Self::tree`] for a look that signals nobody. If the keeper dies meanwhile, it can have unrelated processes.
+    pub(crate) fn rough_tree(&self) -> Tree {
+        self.tree_without(&[])
+    }
+
+    fn tree_without(&self, unrelated: &[Pid]) -> Tree {
+        let tree = self.own_children().without(unrelated).or_script(self.script.as_ref());
         if self.is_gone {
             return tree;
         }

@@ -255,9 +255,13 @@ impl KeeperProcess {
             return;
         }
         sys::restore_priority();
-        self.tree.reap();
+        let reaped = self.tree.reap();
         // Best effort: real-time priority needs a privilege.
         let _ = sys::raise_priority();
+        if self.stand_in.awaits_work && !reaped.is_empty() {
+            // That may have been the last of the work that rlock waits for. This fails only if rlock is dead.
+            let _ = sys::kill(self.rlock, libc::SIGCHLD);
+        }
     }
 
     fn check_first(&mut self) {
@@ -290,9 +294,11 @@ impl KeeperProcess {
         self.first = Some(FirstProcess { pid, state: FirstState::Ended });
         self.is_first_stopped = false;
         self.emit(KeeperEvent::Ended(status));
-        if let Some(witness) = self.witness.as_ref().filter(|_| self.shared.is_empty()) {
-            // Let it die during the release instead of after it.
-            witness.kill();
+        if self.shared.is_empty() {
+            // Nothing is left to guard. The release and the next holder's start go before the keeper's exit.
+            sys::restore_priority();
+            // Let the witness die during the release instead of after it.
+            self.witness.iter().for_each(SignalWitness::kill);
         }
     }
 

@@ -113,6 +113,12 @@ impl SupervisedCommand {
         self.background.as_ref()?.borrow_mut().worker(&self.keeper.as_ref()?.tree())
     }
 
+    /// The same as of the last check, unless that process has ended.
+    pub(super) fn known_worker(&self) -> Option<BackgroundProcess> {
+        let known = self.background.as_ref()?.borrow().worker.clone();
+        known.filter(BackgroundProcess::is_alive).or_else(|| self.worker())
+    }
+
     /// Whether some of the background work may still turn out to be a daemon's wrapper.
     pub(super) fn is_unsettled(&self) -> bool {
         self.background.as_ref().is_some_and(|background| background.borrow().is_unsettled)
@@ -154,7 +160,7 @@ impl SupervisedCommand {
     pub(super) fn sees_live_process(&self) -> bool {
         let Some(keeper) = &self.keeper else { return false };
         match &self.background {
-            Some(background) => background.borrow_mut().sees_work(&keeper.tree()),
+            Some(background) => background.borrow_mut().sees_work(&keeper.rough_tree()),
             None => keeper.sees_live_process(),
         }
     }
@@ -164,14 +170,14 @@ impl SupervisedCommand {
         self.direct.contains_key(&number)
     }
 
-    /// Handles a signal that concerns only rlock, and returns any other as an input for the supervisor.
+    /// Handles a signal, and returns what the supervisor must learn of it.
     pub(crate) fn on_signal(&mut self, received: Received, supervisor: &Supervisor) -> Option<Input> {
         if received.signal == libc::SIGCHLD {
             if let Some(keeper) = &mut self.keeper {
                 keeper.resume_if_stopped();
                 keeper.reap();
             }
-            return None;
+            return Some(Input::Reaped);
         }
 
         // Ignore the signal raised by the keeper's socket closing: the loop sees that as a keeper event.

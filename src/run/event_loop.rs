@@ -179,6 +179,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             admission_at,
             self.extension_ends_at(),
             self.count_at,
+            self.name_worker_at(),
             self.check_script_at(),
             self.check_caller_at(),
             self.reporter.next_progress_at(),

@@ -79,6 +79,8 @@ pub(crate) enum Input {
     KeeperGone,
     /// This many of the command's processes remain.
     Survivors(usize),
+    /// One of them may have ended.
+    Reaped,
     /// The last [`Action::SignalTree`] has stopped work that had outlived the command's first process.
     WorkStopped,
     /// The command's processes were killed; `all` is false if some survived.

@@ -14,7 +14,7 @@ mod stage;
 use std::mem;
 use std::time::Duration;
 
-use self::leftovers::Aftermath;
+use self::leftovers::{Aftermath, TreeWait};
 use self::stage::{Stage, StopCause, Stopping};
 use super::events::{Action, Input, Policy};
 use crate::child::ChildStatus;
@@ -39,6 +39,7 @@ pub(crate) struct Supervisor {
     lease: Option<Lease>,
     stopping: Option<Stopping>,
     background: Option<Aftermath>,
+    tree_wait: Option<TreeWait>,
     /// When the keeper was told to start the command.
     spawned_at: Option<BootInstant>,
     is_started: bool,
@@ -67,6 +68,7 @@ impl Supervisor {
             lease: None,
             stopping: None,
             background: None,
+            tree_wait: None,
             spawned_at: None,
             is_started: false,
             early_signals: Vec::new(),
@@ -170,6 +172,7 @@ impl Supervisor {
             | Input::Stopped(_)
             | Input::Ended(_)
             | Input::Survivors(_)
+            | Input::Reaped
             | Input::WorkStopped
             | Input::TreeSize(_)
             | Input::Signal { .. } => {}
@@ -231,6 +234,7 @@ impl Supervisor {
             Input::NotPaused => self.lost(Loss::Late, now),
             Input::KeeperGone => self.keeper_gone(now),
             Input::Survivors(count) => self.counted(count, now),
+            Input::Reaped => self.reaped(now),
             Input::WorkStopped => self.work_stopped(),
             Input::Killed { all } if self.stage == Stage::Killing => self.killed(all, now),
             // Ignore a plain timer event, and any input that no longer applies at this stage.

@@ -15,6 +15,8 @@ use crate::timing;
 /// The time between two checks. A revoked lease lasts a ttl. Noticing that rlock is absent takes up to two fifths of
 /// it, and the kill delay a third, so this must be at most a quarter of the least ttl.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// The same while rlock is at work, and no renewal is due. A check then only looks whether rlock has been stopped.
+const CHECK_PRESENCE_EVERY: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct StandIn {
@@ -56,7 +58,10 @@ impl KeeperProcess {
         }
         self.stand_in.plan_check();
         let renewal_due = self.shared.renewal_due();
-        if renewal_due.is_some_and(|due| !due.left().is_zero()) && !proc::is_stopped(self.rlock) {
+        if let Some(due) = renewal_due.filter(|due| !due.left().is_zero())
+            && !proc::is_stopped(self.rlock)
+        {
+            self.stand_in.check_at = Some(BootInstant::now() + due.left().clamp(CHECK_EVERY, CHECK_PRESENCE_EVERY));
             return;
         }
 

@@ -12,7 +12,7 @@ pub(super) struct BackgroundWork {
     /// The work of the last census, parents first.
     work: Vec<BackgroundProcess>,
     /// The work to name that was found last.
-    worker: Option<BackgroundProcess>,
+    pub(super) worker: Option<BackgroundProcess>,
     /// What the last census has said.
     pub(super) is_unsettled: bool,
     next_census_at: BootInstant,

@@ -54,6 +54,12 @@ impl EventLoop<'_, '_> {
         true
     }
 
+    /// When [`Self::name_worker`] is due for the log.
+    pub(super) fn name_worker_at(&self) -> Option<BootInstant> {
+        let Naming::LogAt(at) = self.naming else { return None };
+        self.supervisor.awaits_since().map(|_| at)
+    }
+
     /// Names the process on stderr and in the log of each key when that is due. `inspect` and `status` then show it on
     /// any host.
     pub(super) fn name_worker(&mut self) {
@@ -66,7 +72,7 @@ impl EventLoop<'_, '_> {
         self.naming = Naming::LogAt(now + LOG_EVERY);
         self.context.has_logged_worker = true;
 
-        let worker = self.resources.command.worker();
+        let worker = self.resources.command.known_worker();
         let why = RunNotice::kept_open_by(worker.as_ref());
         for id in self.context.members.ids_at(StoreLevel::Configured) {
             let Ok(unused) = setup::new_claim_id() else { return };

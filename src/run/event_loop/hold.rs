@@ -1,5 +1,7 @@
 //! The event loop's part in `rlock hold`.
 
+use std::time::Duration;
+
 use super::EventLoop;
 use crate::claim::Limit;
 use crate::clock::BootInstant;
@@ -9,6 +11,9 @@ use crate::run::claim_output;
 use crate::run::events::{Action, Input};
 use crate::run::work::RunWork;
 use crate::trace;
+
+/// How often a `hold` looks at its script's commands. No event shows that the script has started ssh.
+const CHECK_SCRIPT_EVERY: Duration = Duration::from_millis(50);
 
 const SHELL_IS_SPARED: &str = "this shell is interactive, so a lost lease stops only its running commands, and later \
                                ones run without the lock; lock in a script or a subshell instead";
@@ -66,10 +71,12 @@ impl EventLoop<'_, '_> {
         }
     }
 
-    /// When to check next on the shell script that called `rlock hold`. It is set only during the release, when no
-    /// other periodic timer wakes the loop.
+    /// When to check next on the shell script that called `rlock hold`.
     pub(super) fn check_script_at(&self) -> Option<BootInstant> {
         let RunWork::Script(link) = &self.context.work else { return None };
+        if self.supervisor.is_holding_tree() {
+            return Some(BootInstant::now() + CHECK_SCRIPT_EVERY);
+        }
         (self.is_releasing && self.context.state.is_started()).then_some(link.check_stderr_at)
     }
 

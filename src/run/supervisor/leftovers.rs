@@ -13,10 +13,34 @@ use crate::run::events::Action;
 use crate::settings::Leftovers;
 use crate::{signal, timing};
 
-/// The shortest and the longest time between two checks of the processes. Most end at once, as `tee` does, but some
-/// live for days.
+/// The time between two checks of the processes, at first and within [`FIRST_SECONDS`]. Most end at once, as `tee`
+/// does, and most servers soon show that they are daemons.
 const FIRST_CHECK: Duration = Duration::from_millis(1);
 const CHECK_EVERY: Duration = Duration::from_millis(50);
+const FIRST_SECONDS: Duration = Duration::from_secs(3);
+/// The longest time between two checks of work that lives for days.
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+
+/// The time until the next check, when the run has `waited` for the processes, and none has ended for `quiet`.
+///
+/// The keeper reports the end of work at once, so a check is needed only to see that work has become a daemon. A server
+/// that begins to listen after 10 s is noticed within 5 s. One that a script has started just before its end gets
+/// frequent checks again.
+fn pause(waited: Duration, quiet: Duration) -> Duration {
+    if waited < FIRST_SECONDS {
+        waited.clamp(FIRST_CHECK, CHECK_EVERY)
+    } else {
+        (waited / 2).min(quiet).clamp(CHECK_EVERY, LONGEST_PAUSE)
+    }
+}
+
+/// The wait for the processes that outlive the first.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TreeWait {
+    since: BootInstant,
+    /// When the keeper last reaped one of them.
+    reaped_at: BootInstant,
+}
 
 /// The time after the first process has exited by itself, in a run that spares daemons.
 #[derive(Clone, Copy, Debug)]
@@ -56,8 +80,20 @@ impl Supervisor {
     }
 
     pub(super) fn plan_check(&mut self, now: BootInstant) {
-        let pause = self.background.map_or(CHECK_EVERY, |it| now.since(it.since).clamp(FIRST_CHECK, CHECK_EVERY));
-        self.stage = Stage::Draining { count_at: now + pause };
+        let wait = self.tree_wait.get_or_insert(TreeWait { since: now, reaped_at: now });
+        let next = now + pause(now.since(wait.since), now.since(wait.reaped_at));
+        let stop_at = self.background.filter(|it| !it.has_succeeded).map(|it| it.since + timing::WORK_AFTER_FAILURE);
+        self.stage = Stage::Draining { count_at: stop_at.map_or(next, |at| at.min(next)) };
+    }
+
+    /// Makes a check due, since the last of the work may have ended.
+    pub(super) fn reaped(&mut self, now: BootInstant) {
+        if self.is_holding_tree()
+            && let Some(wait) = &mut self.tree_wait
+        {
+            wait.reaped_at = now;
+            self.stage = Stage::Draining { count_at: now };
+        }
     }
 
     /// Handles a check that has found background work. Names it once it has had its time to end or to leave.
@@ -138,6 +174,39 @@ mod tests {
             assert_eq!(run.next(Input::Survivors(0), at(31_001)), [RELEASE]);
             assert_eq!(run.exit(), Exit::Code(code.try_into().unwrap()));
         }
+    }
+
+    /// The times of the checks until `end_ms`, in milliseconds.
+    fn checks_until(run: &mut Supervisor, end_ms: u64) -> Vec<u64> {
+        let mut times = Vec::new();
+        while let Stage::Draining { count_at } = run.stage
+            && count_at <= at(end_ms)
+        {
+            times.push(crate::clock::ms(count_at.since(at(0))));
+            let _ = run.next(Input::Renewed { sent: count_at, left: Duration::from_secs(300) }, count_at);
+            let _ = run.next(Input::Survivors(1), count_at);
+        }
+        times
+    }
+
+    #[test]
+    fn checks_become_rare_and_an_end_is_still_noticed_at_once() {
+        for leftovers in [Leftovers::Await, Leftovers::Hold] {
+            let mut run = left(leftovers, 0);
+            assert!(checks_until(&mut run, 4000).windows(2).all(|pair| pair[1] - pair[0] <= 50));
+            assert!(checks_until(&mut run, 60_000).len() < 20);
+            assert_eq!(checks_until(&mut run, 3_660_000).len(), 360);
+
+            assert_eq!(run.next(Input::Reaped, at(3_660_000)), []);
+            assert_eq!(checks_until(&mut run, 3_660_200), [3_660_000, 3_660_050, 3_660_100, 3_660_200]);
+        }
+    }
+
+    #[test]
+    fn rare_checks_do_not_delay_the_stop_after_a_failure() {
+        let mut run = left(Leftovers::Await, 1);
+        checks_until(&mut run, 30_999);
+        assert_eq!(run.wake_at(), Some(at(31_000)));
     }
 
     #[test]

@@ -1,7 +1,5 @@
 //! Which signals another process ignores or handles.
 
-use std::fs;
-
 use nix::unistd::Pid;
 
 use crate::sys::bit;
@@ -18,7 +16,7 @@ pub(crate) struct Dispositions {
 impl Dispositions {
     /// A process that is gone ignores and handles nothing.
     pub(crate) fn of(pid: Pid) -> Self {
-        Self::parse(&String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/status")).unwrap_or_default()))
+        Self::parse(&String::from_utf8_lossy(&super::proc::read(format!("/proc/{pid}/status")).unwrap_or_default()))
     }
 
     fn parse(status: &str) -> Self {

@@ -47,6 +47,13 @@ pub(crate) fn is_keeper_name(name: &str) -> bool {
     name.as_bytes() == KEEPER_NAME.to_bytes()
 }
 
+/// Reads a file of /proc. It shows no size, so `fs::read` would take it in up to eight pieces.
+pub(super) fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(4096);
+    fs::File::open(path)?.take(u64::MAX).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
 /// Whether /proc is mounted, and belongs to our PID namespace.
 pub(crate) fn is_ours() -> bool {
     fs::read_link("/proc/self").is_ok_and(|own| own.as_os_str() == getpid().to_string().as_str())
@@ -106,7 +113,7 @@ pub(crate) struct Stat {
 
 impl Stat {
     pub(crate) fn of(pid: Pid) -> Option<Self> {
-        Self::parse(&fs::read(format!("/proc/{pid}/stat")).ok()?)
+        Self::parse(&read(format!("/proc/{pid}/stat")).ok()?)
     }
 
     fn parse(text: &[u8]) -> Option<Self> {
@@ -251,7 +258,7 @@ pub(crate) fn threads_of(pid: Pid) -> io::Result<Vec<(Pid, ThreadState)>> {
     let mut threads = Vec::new();
     for thread in unless_gone(fs::read_dir(format!("/proc/{pid}/task")))?.into_iter().flatten() {
         let Some(thread) = unless_gone(thread)? else { break };
-        let stat = unless_gone(fs::read(thread.path().join("stat")))?.and_then(|text| Stat::parse(&text));
+        let stat = unless_gone(read(thread.path().join("stat")))?.and_then(|text| Stat::parse(&text));
         let Some(stat) = stat else { continue };
         let Some(id) = thread.file_name().to_str().and_then(parse_pid) else { continue };
         threads.push((id, ThreadState::of(&stat)));
@@ -266,8 +273,8 @@ pub(crate) fn has_forked(pid: Pid) -> bool {
 
 /// Whether the kernel lists each thread's children, which is much cheaper than scanning every process.
 pub(crate) fn has_children_files() -> bool {
-    let own = getpid();
-    fs::exists(format!("/proc/{own}/task/{own}/children")).unwrap_or(true)
+    static EXIST: OnceLock<bool> = OnceLock::new();
+    *EXIST.get_or_init(|| fs::exists(format!("/proc/{0}/task/{0}/children", getpid())).unwrap_or(true))
 }
 
 /// The children of `pid`, including zombies.
@@ -309,8 +316,8 @@ fn is_hidden(pid: Pid, error: &io::Error) -> bool {
 }
 
 fn read_children(thread: &Path) -> io::Result<Vec<Pid>> {
-    let list = unless_gone(fs::read_to_string(thread.join("children")))?.unwrap_or_default();
-    Ok(list.split_ascii_whitespace().filter_map(parse_pid).collect())
+    let list = unless_gone(read(thread.join("children")))?.unwrap_or_default();
+    Ok(String::from_utf8_lossy(&list).split_ascii_whitespace().filter_map(parse_pid).collect())
 }
 
 fn unless_gone<T>(read: io::Result<T>) -> io::Result<Option<T>> {

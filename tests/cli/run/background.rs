@@ -159,6 +159,19 @@ fn a_subshell_is_a_daemon_only_while_it_waits_for_one() {
     }
 }
 
+#[test]
+fn work_that_becomes_a_daemon_after_the_first_seconds_ends_the_wait() {
+    let runs = ["sleep 5; exec nohup perl work", "sleep 5; nohup perl work &"].map(|line| {
+        let fixture = with_work();
+        let run = fixture.run("job", &["-q", "-c", &format!("exec > /dev/null 2>&1; ({line}) & exit")]).start();
+        (fixture, run)
+    });
+    for (fixture, run) in runs {
+        run.done().is(0, "");
+        assert!(is_alive(&fixture.written("pid")) && !fixture.is_held("job"));
+    }
+}
+
 /// A program for `perl -e` that listens on a unix socket, and then does the work.
 const LISTENS: &str = "use IO::Socket; $s = IO::Socket::UNIX->new(Local => q(socket), Listen => 1); do q(./work)";
 

@@ -19,6 +19,7 @@ mod sandboxes;
 mod startup;
 mod success_codes;
 mod syscall_errors;
+mod system_calls;
 mod time_limits;
 
 use super::Fixture;
