@@ -1,7 +1,7 @@
 //! What many holders and waiters cost: `cargo bench --bench crowds`. The figures are counts and CPU time (the server's
 //! for Redis, the caller's for the local store), which depend little on the machine's load.
 //!
-//! Needs redis-server and, for the last table, root. Append `-- fleet` for that table alone.
+//! Needs redis-server and, for the last table, root. Append `-- operations`, `-- readers` or `-- fleet` to choose.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark prints, and panics on errors")]
 #![allow(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
@@ -9,7 +9,8 @@
 use std::time::Duration;
 
 use kit::{Calls as _, Directory, Fixture, Machine, Redis, Server, TTL, TestStore as _, ample, id, until};
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage, setrlimit};
+use nix::sys::time::TimeValLike as _;
 use nix::time::ClockId;
 use nix::unistd::Pid;
 use rlock::claim::{AcquireRequest, AcquireResult, ClaimOptions, Limit, RenewResult};
@@ -20,20 +21,22 @@ use rlock::store::Backend;
 const SIZES: [u32; 2] = [10, 1000];
 /// Samples behind each median.
 const ROUNDS: u32 = 31;
+const READ_SECONDS: u64 = 32;
 const HOSTS: usize = 10;
 const WAITERS_PER_HOST: usize = 50;
 
 fn main() {
-    if !std::env::args().any(|word| word == "fleet") {
-        one_key();
+    // Each local claim keeps a FIFO open, and each run its output.
+    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+    setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
+    let tables = [("operations", one_key as fn()), ("readers", readers), ("fleet", fleets)];
+    let chosen = tables.iter().find(|(name, _)| std::env::args().any(|word| word == *name));
+    for (_, print) in chosen.map_or(&tables[..], std::slice::from_ref) {
+        print();
     }
-    fleets();
 }
 
 fn one_key() {
-    // Each local claim keeps a FIFO open.
-    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
-    setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
     let stores = [("Redis", Crowd::on_redis as fn() -> Crowd), ("local", Crowd::on_disk)];
 
     println!("One operation among many holders: median CPU time (commands that the server runs)\n");
@@ -52,6 +55,25 @@ fn one_key() {
         for size in SIZES {
             row(&format!("{name}, {size}"), &grants(open(), size));
         }
+    }
+}
+
+/// Starts real readers all at once. Each renews its lease three times.
+fn readers() {
+    println!("\nRuns of `--shared` on the local store with the default ttl, which hold for {READ_SECONDS} s\n");
+    row("readers", &["failed", "CPU time each"]);
+    let cpu = || {
+        let usage = getrusage(UsageWho::RUSAGE_CHILDREN).unwrap();
+        (usage.user_time() + usage.system_time()).num_microseconds()
+    };
+    for size in SIZES {
+        let fixture = Fixture::<Directory>::new();
+        let before = cpu();
+        let reader = || fixture.run("job", &["--shared", "--", "sleep", &READ_SECONDS.to_string()]).start();
+        let runs: Vec<_> = (0..size).map(|_| reader()).collect();
+        std::thread::sleep(Duration::from_secs(READ_SECONDS));
+        let failed = runs.into_iter().map(|run| run.done().status).filter(|status| !status.success()).count();
+        row(&size.to_string(), &[failed.to_string(), format!("{} us", (cpu() - before) / i64::from(size))]);
     }
 }
 

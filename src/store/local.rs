@@ -1,8 +1,8 @@
 //! The local store: the locking rule of `claim.rs`, applied to files in a directory on this host.
 //!
-//! Every operation locks the key's directory, reads the state file, runs the locking rule, rewrites the state file with
-//! all holders, unlocks, and wakes the claims that were granted the key. A long queue continues in a file of its own
-//! (`local/layout/queue.rs`).
+//! Every operation locks the key's directory, reads the state file, runs the locking rule, rewrites the state file,
+//! unlocks, and wakes the claims that were granted the key. A long queue continues in a file of its own
+//! (`local/layout/queue.rs`), and most of a crowd of holders stays unparsed (`local/layout/bystanders.rs`).
 //!
 //! Only the store's directory and each claim's FIFO (`local/wait/fifo.rs`) stay open between operations. An open state
 //! file would keep the disk from being remounted read-only, and with every waiter in the key's directory, `fuser` could

@@ -4,6 +4,7 @@
 
 mod clocks;
 mod directory;
+mod holders;
 mod liveness;
 mod parity;
 mod queue;
@@ -74,13 +75,19 @@ impl LocalDir {
     }
 
     fn set_clock(&self, key: &str, now_us: u64) {
-        record::change(&self.folder(key), |record| record["origin_us"] = (now_us - since_boot_us()).into());
+        self.set_origin(key, now_us - since_boot_us());
+    }
+
+    /// Keeps the order of the record's members, without which the store would parse all holders.
+    fn set_origin(&self, key: &str, origin_us: u64) {
+        let [old, new] = [self.origin_us(key).unwrap(), origin_us].map(|us| format!(r#""origin_us":{us}"#));
+        record::rewrite(&self.folder(key), |text| text.replacen(&old, &new, 1));
     }
 
     /// Advances the store's clock for one key.
     fn advance(&self, key: &str, ms: u64) {
-        let origin_us = self.origin_us(key).unwrap() + ms * 1000;
-        record::change(&self.folder(key), |record| record["origin_us"] = origin_us.into());
+        let origin_us = self.origin_us(key).unwrap();
+        self.set_origin(key, origin_us + ms * 1000);
     }
 
     /// Waits until the claim's FIFO has no reader: a child that another test has just forked keeps it open until exec.

@@ -45,6 +45,7 @@ fn upgrade<P: TestStore>(store: &str) {
         }
         if P::detects_death() {
             suspended_holder(&fixture, one, other);
+            many_readers(&fixture, one, other);
         }
     }
     unfolded_runs(&fixture);
@@ -80,6 +81,29 @@ fn suspended_holder(fixture: &Fixture<impl TestStore>, one: Build, other: Build)
     other.on(fixture, &format!("run -w 4s -k {key} true")).done().code(75);
     other.on(fixture, &format!("force-release --yes {key}")).done().code(0);
     assert!(!kit::is_alive(&command));
+}
+
+/// More readers of both builds than an operation parses keep out a writer of `one`, until the last is killed.
+fn many_readers(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
+    let key = format!("readers-{}", one.name());
+    let mut readers = Vec::new();
+    for build in [one, other].repeat(20) {
+        readers.push(build.on(fixture, &format!("run -k {key} --shared --ttl 6s sleep 600")).start());
+        kit::until("it holds", || fixture.inspect(&key).holders.len() == readers.len());
+    }
+    let expiries = || fixture.inspect(&key).holders.iter().map(|held| held.until_ms).collect::<Vec<_>>();
+    let latest_ms = expiries().into_iter().max().unwrap();
+    kit::until("all have renewed", || expiries().iter().filter(|ms| **ms > latest_ms + 100).count() == readers.len());
+
+    let last = readers.remove(35);
+    for reader in readers {
+        reader.signal(Signal::SIGKILL);
+        reader.ended();
+    }
+    kit::until("one reader is left", || fixture.inspect(&key).holders.len() == 1);
+    one.on(fixture, &format!("run -n -k {key} true")).done().code(75);
+    last.signal(Signal::SIGKILL);
+    one.on(fixture, &format!("run -w 20s -k {key} true")).done().code(0);
 }
 
 /// Every round has a new key, so that the builds also race to create it.

@@ -4,6 +4,7 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use super::client::path::FileId;
+use super::layout::bystanders::MOST_WATCHED;
 use super::layout::queue::{QueuePosition, SlotHint};
 use super::layout::saved::Saved;
 use super::wait::fifo::OwnFifo;
@@ -13,8 +14,6 @@ use crate::clock::BootInstant;
 
 /// How long a waiter holds back after the key's directory was deleted, so that the holder can restore its claim first.
 const HEAD_START: Duration = RECHECK.saturating_mul(2);
-/// How many holders the first waiter watches. It notices the death of any other at its next refresh.
-const MOST_WATCHED: usize = 32;
 
 /// The state of a claim between two of its operations.
 #[derive(Default)]

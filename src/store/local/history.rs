@@ -65,6 +65,9 @@ struct ParsedLog {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     boots: BTreeMap<ClaimId, String>,
     entries: Vec<LogEntry>,
+    /// The boot in the last note that was read.
+    #[serde(skip)]
+    last_boot: String,
 }
 
 impl ParsedLog {
@@ -154,7 +157,7 @@ impl FullLog {
         if file_id(&logs, &key_dir.name) == Some((stat.dev(), stat.ino())) {
             // Carry over the entries that other processes have appended during the compaction.
             (&self.file).take(LONGEST).read_to_end(&mut text)?;
-            room::keep(&replace(&key_dir.root, &key_dir.name, &logs, &text)?, 0, holders)?;
+            room::keep(&replace(&key_dir.root, &key_dir.name, &logs, &text)?, text.len() as u64, holders)?;
         }
         Ok(())
     }
@@ -215,12 +218,14 @@ pub(super) fn append(
 ) -> io::Result<Option<FullLog>> {
     let KeyDir { root, name, .. } = key_dir;
     let logs = root.create_dir(LOGS)?;
-    let (mut file, size) = open_to_append(root, &logs, name)?;
+    let (mut file, mut size) = open_to_append(root, &logs, name)?;
     // Compact now if the header is unreadable, the retention has changed, or the log has 1.5 times its size limit. At
     // that size, the writer that should have compacted the log has been killed or stopped.
     let head = head(&file).filter(|(most, bounds)| size / 3 < most / 2 && *bounds == retention);
     if size == 0 {
-        file.write_all(&ParsedLog::default().encode(key.as_str(), retention)?)?;
+        let text = ParsedLog::default().encode(key.as_str(), retention)?;
+        file.write_all(&text)?;
+        size = text.len() as u64;
     } else if head.is_none() {
         match ParsedLog::read(&file, size) {
             // Leave the compaction to a run that has enough memory.
@@ -230,10 +235,11 @@ pub(super) fn append(
                 // Close the log to free a descriptor for its replacement.
                 drop(file);
                 file = replace(root, name, &logs, &text)?;
+                size = text.len() as u64;
             }
         }
     }
-    let grown = size + room::append(&file, entries, holders)? as u64;
+    let grown = size + room::append(&file, size, entries, holders)? as u64;
     Ok(head.filter(|(most, _)| size < *most && *most <= grown).map(|_| FullLog { file, size: grown }))
 }
 

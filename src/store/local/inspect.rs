@@ -73,7 +73,7 @@ impl Local {
     pub(super) fn has_damaged_state_file(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<bool> {
         let Some(key_dir) = self.lock(&name_of(key), DirAccess::Read, deadline)? else { return Ok(false) };
         let (state_file, fifos) = self.read(&key_dir, DirAccess::Read)?;
-        Ok(self.decode_unless_damaged(&key_dir, &state_file, Some(key), &fifos)?.is_err())
+        Ok(self.decode_unless_damaged(&key_dir, &state_file, Some(key), &fifos, None)?.is_err())
     }
 
     pub(super) fn highest_build(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<Obstacle>> {

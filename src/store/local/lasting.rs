@@ -22,10 +22,15 @@ pub(super) fn make_timed(held: &mut Entry) -> bool {
     is_lasting
 }
 
+/// Whether the real lease of a holder with these stored times has ended.
+pub(super) fn is_overdue(until_ms: u64, ttl_ms: u64, now_ms: u64) -> bool {
+    until_ms <= now_ms + if ttl_ms > ADDED_MS { ADDED_MS } else { 0 }
+}
+
 /// Lets the overdue holders expire whose FIFO was deleted, since nothing would show their death.
 pub(super) fn expire_unseen(holders: &mut [Entry], fifos: &Fifos, now_ms: u64) {
-    let is_overdue = |held: &&mut Entry| held.ttl_ms > ADDED_MS && held.until_ms <= now_ms + ADDED_MS;
-    for held in holders.iter_mut().filter(is_overdue).filter(|held| fifos.is_missing(held.id)) {
+    let lasting = holders.iter_mut().filter(|held| held.ttl_ms > ADDED_MS);
+    for held in lasting.filter(|held| is_overdue(held.until_ms, held.ttl_ms, now_ms) && fifos.is_missing(held.id)) {
         make_timed(held);
     }
 }

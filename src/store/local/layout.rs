@@ -2,6 +2,7 @@
 //! an exclusive holder rebuilds it with a renewal.
 
 mod backlog;
+pub(super) mod bystanders;
 mod extras;
 pub(super) mod newer;
 pub(super) mod queue;
@@ -11,15 +12,16 @@ pub(super) mod state_file;
 use std::time::Duration;
 
 use self::newer::NewerState;
-use self::saved::Saved;
+use self::saved::{OUT_OF_RANGE, Saved, unreadable};
 use self::state_file::{StateFile, WITH_QUEUE};
 use super::client::key_dir::{self, DirAccess, KeyDir, key_in};
 use super::client::path::{CLAIMS, KEYS};
 use super::wait::fifo::Fifos;
 use super::{Local, RECHECK, history};
+use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::StoreResult;
+use crate::store::{StoreError, StoreResult};
 use crate::suggestion;
 use crate::text::shown;
 
@@ -50,7 +52,7 @@ impl Local {
         may_grow: bool,
     ) -> StoreResult<()> {
         let text = saved.encode();
-        if text == state_file.frame.text && state_file.frame.layout == WITH_QUEUE {
+        if text == *state_file.frame.text && state_file.frame.layout == WITH_QUEUE {
             return Ok(());
         }
         let spare = if may_grow { saved.backlog.bytes() } else { 0 };
@@ -87,23 +89,29 @@ impl Local {
         key: Option<&Key>,
         fifos: &Fifos,
     ) -> StoreResult<Decoded> {
-        self.decode_unless_damaged(key_dir, state_file, key, fifos)?.map_err(|why| {
-            let url = &self.url;
-            let path = url.quoted(&format!("{KEYS}/{}", key_dir.name));
-            let name = key.map(ToString::to_string).or_else(|| key_in(&key_dir.name));
-            let clear = suggestion::command("force-release --now", &[name.as_deref().unwrap_or("KEY")]);
-            let advice = format!("when nobody holds it (see: fuser -v {}/*), clear it: {clear}", url.quoted(CLAIMS));
-            url.config(format!("the record in {path} {why}, so its key may be held; {advice}"))
-        })
+        let decoded = self.decode_unless_damaged(key_dir, state_file, key, fifos, None)?;
+        decoded.map_err(|why| self.damage_error(key_dir, key, &why))
     }
 
-    /// Like [`Self::decode`], but returns a description of any damage as the inner error.
+    /// The error for a damaged state file. `why` describes the damage.
+    pub(super) fn damage_error(&self, key_dir: &KeyDir, key: Option<&Key>, why: &str) -> StoreError {
+        let url = &self.url;
+        let path = url.quoted(&format!("{KEYS}/{}", key_dir.name));
+        let name = key.map(ToString::to_string).or_else(|| key_in(&key_dir.name));
+        let clear = suggestion::command("force-release --now", &[name.as_deref().unwrap_or("KEY")]);
+        let advice = format!("when nobody holds it (see: fuser -v {}/*), clear it: {clear}", url.quoted(CLAIMS));
+        url.config(format!("the record in {path} {why}, so its key may be held; {advice}"))
+    }
+
+    /// Like [`Self::decode`], but returns a description of any damage as the inner error. If the state is only
+    /// for an operation on the claim `subject`, leaves its bystanders unparsed.
     pub(super) fn decode_unless_damaged(
         &mut self,
         key_dir: &KeyDir,
         state_file: &StateFile,
         key: Option<&Key>,
         fifos: &Fifos,
+        subject: Option<ClaimId>,
     ) -> StoreResult<Result<Decoded, String>> {
         let host = self.host()?;
         let url = &self.url;
@@ -115,16 +123,18 @@ impl Local {
             }
             return Ok(Ok(Decoded::Known(Saved::new(&host, key.map_or("", Key::as_str), 0))));
         }
+        let text = &state_file.frame.text;
+        let subject = subject.filter(|_| state_file.ignored.is_none());
         let mut saved = match state_file.frame.is_newer().then(|| NewerState::read(&state_file.frame, &host)) {
             Some(newer) if newer.has_expired() => Saved::new(&host, &newer.key.unwrap_or_default(), newer.token),
             Some(newer) => return Ok(Ok(Decoded::Foreign(newer))),
-            None => match Saved::parse(&state_file.frame.text) {
+            None => match subject.map_or_else(|| Saved::parse(text), |id| Saved::parse_for(text, id, &host)) {
                 Ok(saved) => saved,
-                Err(error) => return Ok(Err(format!("cannot be read: {error}"))),
+                Err(error) => return Ok(Err(unreadable(&error))),
             },
         };
         if !saved.is_valid() {
-            return Ok(Err("has numbers that are out of range".into()));
+            return Ok(Err(OUT_OF_RANGE.into()));
         }
         let ignored = state_file.ignored.as_ref().and_then(|frame| Saved::parse(&frame.text).ok());
         if let Some(ignored) = ignored.filter(Saved::is_valid) {

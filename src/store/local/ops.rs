@@ -11,6 +11,7 @@ use super::inspect::for_display;
 use super::layout::newer::NewerState;
 use super::layout::queue::QueuePosition;
 use super::layout::saved::Saved;
+use super::layout::state_file::StateFile;
 use super::layout::{Decoded, queue};
 use super::sweep::SweepReason;
 use super::wait::fifo::Fifos;
@@ -50,9 +51,7 @@ impl Local {
         });
         let has_saved_freeze = std::mem::take(&mut claim.has_saved_freeze);
         *self.claim_state_mut(op.id()) = claim;
-        if result.is_ok()
-            && matches!(op, Op::Release { id, .. } | Op::Finish { id, .. } if id.bits() % SWEEP_EVERY == 0)
-        {
+        if result.is_ok() && sweeps(op) {
             self.sweep(key, SweepReason::Routine);
         }
         self.update_mirror(deadline);
@@ -96,11 +95,7 @@ impl Local {
         let (mut state_file, fifos) = self.read(&key_dir, DirAccess::Write)?;
         fifos.assume_alive(is_registered.then_some(id));
         let is_rebuilt = state_file.is_broken();
-        let decoded = match &claim.backup {
-            Some(backup) if is_rebuilt && backup.key == key.as_str() => Decoded::Known(backup.clone()),
-            _ => self.decode(&key_dir, &state_file, Some(key), &fifos)?,
-        };
-        let mut saved = match decoded {
+        let mut saved = match self.decode_for(request, claim, (&key_dir, &fifos), &state_file)? {
             Decoded::Known(saved) => saved,
             Decoded::Foreign(newer) => {
                 drop(state_file);
@@ -123,7 +118,8 @@ impl Local {
         let is_only_pauser = claim.is_only_pauser(&saved, now_us);
         let is_lasting = lasting::before(op, &mut saved.state.holders, now_us / 1000) || claim.wants_to_last();
         let applied = queue::apply(&key_dir, &mut saved, op, &mut claim.hint, |saved| saved.apply(op, &fifos, now_us));
-        let ((applied, mut ended), position) = applied.map_err(self.url.cannot("update the queue"))?;
+        let (applied, position) = applied.map_err(self.url.cannot("update the queue"))?;
+        let (applied, mut ended) = applied.map_err(|why| self.damage_error(&key_dir, Some(key), &why))?;
         let Applied { mut result, detail, events, displaced } = applied;
         if is_lasting {
             lasting::after(op, &mut result, &mut saved.state.holders, claim.open_fifo());
@@ -140,16 +136,33 @@ impl Local {
         self.finish_build(&key_dir, build, &saved.memory);
         claim.has_saved_freeze = changes_freeze && self.save_freeze(&key_dir, &saved, &host);
         let entries = history::entries(op, &result, note, &events, saved.now_us(&host) / 1000);
-        let full = self.log(&key_dir, key, entries, saved.state.holders.len());
+        let full = self.log(&key_dir, key, entries, saved.state.holders.len() + saved.bystanders.count());
 
         // Unlock first: a woken claim needs the directory at once.
         drop(key_dir);
         wake_affected(fifos, events, displaced, ended, id);
         self.compact(key, full, deadline);
-        complete(&mut result, claim, position, &saved, is_rebuilt);
+        complete(&mut result, claim, position, &saved, is_rebuilt, now_us);
         for_display(entries_of(&mut result), saved.now_us(&host) / 1000, clock::wall_ms());
         claim.backup = if is_registered { saved.into_backup(id) } else { None };
         Ok((result, detail))
+    }
+
+    /// Decodes as much of a state file as `request` needs. Replaces a broken file with the claim's backup, if any.
+    fn decode_for(
+        &mut self,
+        OpRequest { key, op, .. }: OpRequest<'_>,
+        claim: &ClaimState,
+        (key_dir, fifos): (&KeyDir, &Fifos),
+        state_file: &StateFile,
+    ) -> StoreResult<Decoded> {
+        if let Some(backup) = claim.backup.as_ref().filter(|it| state_file.is_broken() && it.key == key.as_str()) {
+            return Ok(Decoded::Known(backup.clone()));
+        }
+        // A sweep removes the FIFOs of dead holders, after which nothing shows their death. So check them all first.
+        let subject = (!sweeps(op)).then(|| op.id());
+        let decoded = self.decode_unless_damaged(key_dir, state_file, Some(key), fifos, subject)?;
+        decoded.map_err(|why| self.damage_error(key_dir, Some(key), &why))
     }
 
     /// The result of `op` on a key that a newer rlock holds.
@@ -200,13 +213,18 @@ impl Local {
         let locked = self.lock(&name_of(key), DirAccess::Write, deadline)?;
         let Some(key_dir) = locked else { return Ok(false) };
         let (state_file, fifos) = self.read(&key_dir, DirAccess::Write)?;
-        let token = match self.decode_unless_damaged(&key_dir, &state_file, Some(key), &fifos)? {
+        let token = match self.decode_unless_damaged(&key_dir, &state_file, Some(key), &fifos, None)? {
             Ok(Decoded::Foreign(NewerState { token, foreign, .. })) if foreign.seen == shown.seen => token,
             Err(_) if *shown == Foreign::damaged_state_file() => 0,
             _ => return Ok(false),
         };
         self.write(&key_dir, state_file, &Saved::new(&host, key.as_str(), token), false).map(|()| true)
     }
+}
+
+/// Whether `op` is followed by a sweep of the store.
+fn sweeps(op: &Op) -> bool {
+    matches!(op, Op::Release { id, .. } | Op::Finish { id, .. } if id.bits() % SWEEP_EVERY == 0)
 }
 
 /// Removes or shortens the note that a claim has ended, where that is safe: it keeps the key's directory on disk.
@@ -221,16 +239,21 @@ fn trim_tombstone(saved: &mut Saved, request: OpRequest<'_>, has_ended_here: boo
     }
 }
 
-/// Adds to an operation's `result` the claim's position in the whole queue, or whether the state file was rebuilt.
+/// Adds to an operation's `result` all holders and the claim's position in the whole queue, or whether the state file
+/// was rebuilt.
 fn complete(
     result: &mut OpResult,
     claim: &mut ClaimState,
     position: Option<QueuePosition>,
     saved: &Saved,
     is_rebuilt: bool,
+    now_us: u64,
 ) {
     match result {
-        OpResult::Acquire(result) => claim.note_result(result, position, &saved.state.holders),
+        OpResult::Acquire(result) => {
+            saved.bystanders.add_to(result, now_us / 1000);
+            claim.note_result(result, position, &saved.state.holders);
+        }
         OpResult::Renew(RenewResult::Renewed { restored, .. }) => *restored |= is_rebuilt,
         _ => {}
     }

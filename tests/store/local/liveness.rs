@@ -65,10 +65,9 @@ fn dead_waiters_leave_the_queue_and_the_one_behind_them_is_woken() {
     assert_eq!(last.status("job").queue.len(), 1);
 }
 
-/// Hundreds of readers renew all the time. If each looked at all the others, their renewals would come too late.
 #[test]
-fn a_renewal_looks_at_other_holders_only_if_a_waiter_could_join_them() {
-    for (waiter_limit, is_served) in [(None, false), (Some(Limit::EXCLUSIVE), false), (Some(Limit::of(2)), true)] {
+fn a_renewal_removes_a_dead_holder_and_serves_a_waiter_that_then_fits() {
+    for (waiter_limit, holders) in [(None, &[1][..]), (Some(Limit::EXCLUSIVE), &[1]), (Some(Limit::of(2)), &[1, 3])] {
         let local = LocalDir::new();
         let [mut reader, mut killed, mut waiter] = runs(&local.url());
         let ask = |store: &mut Box<dyn Backend>, claim, limit| {
@@ -83,8 +82,8 @@ fn a_renewal_looks_at_other_holders_only_if_a_waiter_could_join_them() {
 
         let renewal = RenewRequest { limit: Limit::SHARED, ..renew_request(1) };
         expect!(reader.send_renew(&key("job"), &renewal, ample()), Ok(RenewResult::Renewed { .. }));
-        let stored: Vec<_> = record::state(&local.folder("job")).holders.iter().map(|held| held.id).collect();
-        assert_eq!(stored, [id(1), id(if is_served { 3 } else { 2 })], "{waiter_limit:?}");
+        let stored: Vec<_> = record::state(&local.folder("job")).holders.iter().map(|held| held.id.bits()).collect();
+        assert_eq!(stored, holders, "{waiter_limit:?}");
         assert!(reader.status("job").holders.iter().all(|held| held.id != id(2)));
     }
 }

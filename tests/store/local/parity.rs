@@ -231,6 +231,40 @@ fn the_store_and_the_locking_rule_agree_on_large_queues() {
     assert!(longest >= 50, "{longest}");
 }
 
+/// The store runs the rule on an excerpt of such a crowd. `RLOCK_GAMES=500` is the long form.
+#[test]
+#[ignore = "slow: takes 10 s"]
+fn the_store_and_the_locking_rule_agree_on_many_holders() {
+    const CROWD: u64 = 44;
+    let mut rng = seeded();
+    let mut crowded = 0;
+    for round in 0..kit::env_number("RLOCK_GAMES").unwrap_or(12) {
+        let local = LocalDir::new();
+        let first = rng.pick(&[&[0][..], &[0], &[44], &[0, 0, 0, 0, 0, 0, 0, 0, 0, 45]]);
+        let later = rng.pick(&[&[0][..], &[0, 0, 0, 1], &[0, 2, 38, 44, 50]]);
+        let mut store = local.open();
+        let mut model = State::default();
+        for step in 0..3 * CROWD {
+            // Odd ids only: a release that sweeps parses all holders.
+            let claim = 2 * u128::from(if step < CROWD { step } else { rng.below(2 * CROWD) }) + 1;
+            let op = if step < CROWD {
+                let limit = Limit::of(rng.pick(first));
+                let ttl_ms = rng.pick(&[5_000, 30_000, 30_000, 30_000, 90_000]);
+                Op::Acquire(AcquireRequest { limit, ttl_ms, ..acquire_request(claim, true) })
+            } else {
+                random(&model, id(claim), later, &mut rng)
+            };
+            let op = if round % 3 == 0 { with_options(op, round, &mut rng) } else { op };
+            both(&local, store.as_mut(), None, &mut model, &op);
+            crowded += usize::from(step >= CROWD && model.holders.len() > 34);
+            if step >= CROWD && rng.percent(3) {
+                local.advance("job", rng.pick(&[3_000, 6_000, 31_000]));
+            }
+        }
+    }
+    assert!(crowded >= 100, "{crowded}");
+}
+
 /// A process that holds a claim's descriptor, as rlock and its keeper do.
 struct Alive(Child);
 
@@ -268,7 +302,6 @@ fn killed_processes_vanish_without_changing_the_replies_to_others() {
         let mut dead = BTreeSet::new();
         let mut next = 1_u128;
         let mut first_us = None;
-        let mut before = BTreeSet::new();
         for _ in 0..14 * most {
             while processes.len() < most {
                 let mut store = local.open();
@@ -303,11 +336,7 @@ fn killed_processes_vanish_without_changing_the_replies_to_others() {
                 let ids = |entries: &[Entry]| entries.iter().map(|entry| entry.id).collect::<Vec<_>>();
                 (ids(&state.holders), ids(&state.queue))
             };
-            // A renewal may leave a dead holder listed, but never grants the key to one.
-            let may_stay = |held: &Entry| matches!(op, Op::Renew(_)) && before.contains(&held.id);
-            let is_wrong = |held: &Entry| dead.contains(&held.id) && !may_stay(held);
-            assert!(!left.holders.iter().any(is_wrong), "a dead claim holds: {left:#?}");
-            before = left.holders.iter().map(|held| held.id).collect();
+            assert!(left.holders.iter().all(|held| !dead.contains(&held.id)), "a dead claim holds: {left:#?}");
             assert_eq!(shape(&alive(left, &dead)), shape(&model), "{op:?}");
             if matches!(op, Op::Release { .. }) {
                 processes.remove(&claim);

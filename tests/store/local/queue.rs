@@ -39,7 +39,7 @@ fn order(store: &mut dyn Backend) -> Vec<u128> {
 }
 
 /// The bytes that `work` reads and writes, and in how many system calls, as the kernel counts them.
-fn cost<T>(work: impl FnOnce() -> T) -> [u64; 4] {
+pub(super) fn cost<T>(work: impl FnOnce() -> T) -> [u64; 4] {
     let counters = || {
         let mut text = [0; 512];
         let length = File::open("/proc/thread-self/io").unwrap().read_at(&mut text, 0).unwrap();

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg, OFlag, renameat};
 use nix::poll::PollFlags;
+use nix::sys::stat::Mode;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 
 use super::host::Host;
@@ -97,7 +98,9 @@ impl KeyDir {
     /// intact. Best effort: every operation tries again.
     pub(in crate::store::local) fn note_use(&self, host: &Host) {
         let name = format!("{BOOT}{}", host.boot);
-        if self.open(&name, OFlag::O_RDONLY).err() != Some(Errno::ENOENT) {
+        let is_sticky = lstat(&self.fd, &name).is_some_and(|stat| stat.st_mode & Mode::S_ISVTX.bits() != 0);
+        // Opening the file of an earlier release makes it sticky.
+        if is_sticky || self.open(&name, OFlag::O_RDONLY).err() != Some(Errno::ENOENT) {
             return;
         }
         for earlier in names_in(&self.fd, ".").unwrap_or_default().iter().filter(|name| name.starts_with(BOOT)) {

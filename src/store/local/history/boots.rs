@@ -22,7 +22,11 @@ pub(super) fn note_for(entry: &LogEntry) -> Option<(ClaimId, &'static str)> {
 impl ParsedLog {
     /// Applies a note: the claim `id` is granted in `boot`.
     pub(super) fn add_boot(&mut self, (id, boot): (ClaimId, String)) {
-        self.end_other_boots(&boot);
+        // Otherwise each grant would go through all unfinished runs.
+        if boot != self.last_boot {
+            self.end_other_boots(&boot);
+            self.last_boot.clone_from(&boot);
+        }
         self.boots.insert(id, boot);
     }
 

@@ -17,9 +17,9 @@ use crate::sys;
 /// The bytes reserved for each holder: its result with 2 KiB of stderr, and its release.
 const END: usize = 3 << 10;
 
-/// Reserves disk space after the end of `file`, for `length` bytes and the ends of this many `holders`.
-pub(super) fn keep(file: &File, length: usize, holders: usize) -> io::Result<()> {
-    let wanted = file.metadata()?.len() + (length + holders * END) as u64;
+/// Reserves disk space for the first `size` bytes of `file`, and after them for the ends of this many `holders`.
+pub(super) fn keep(file: &File, size: u64, holders: usize) -> io::Result<()> {
+    let wanted = size + (holders * END) as u64;
     match sys::fs::reserve(file, wanted.try_into().unwrap_or(i64::MAX)) {
         Err(errno @ (Errno::ENOSPC | Errno::EDQUOT)) => Err(errno.into()),
         // Not every file system can reserve space. Any other fault shows in the write.
@@ -27,15 +27,15 @@ pub(super) fn keep(file: &File, length: usize, holders: usize) -> io::Result<()>
     }
 }
 
-/// Appends the `entries` that there is room for, and returns how many bytes they took. On a full disk, it fails only if
-/// a run's own end is left out.
-pub(super) fn append(mut file: &File, mut entries: Vec<LogEntry>, holders: usize) -> io::Result<usize> {
+/// Appends to a file of `size` bytes the `entries` that there is room for, and returns how many bytes they took. On a
+/// full disk, it fails only if a run's own end is left out.
+pub(super) fn append(mut file: &File, size: u64, mut entries: Vec<LogEntry>, holders: usize) -> io::Result<usize> {
     let now_ms = wall_ms();
     for entry in &mut entries {
         entry.at_ms = now_ms;
     }
     let all = lines(&entries)?;
-    if keep(file, all.len(), holders).is_ok() {
+    if keep(file, size + all.len() as u64, holders).is_ok() {
         return file.write_all(&all).map(|()| all.len());
     }
     let mut length = 0;

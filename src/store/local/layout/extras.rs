@@ -28,12 +28,16 @@ impl Extras {
 
     /// Serializes `known` as JSON, and restores the unknown members of each object that still exists.
     pub(in crate::store::local) fn encode(&self, known: &impl Serialize) -> Vec<u8> {
-        let text = if self.0.is_empty() {
+        let text = if self.is_empty() {
             serde_json::to_vec(known)
         } else {
             serde_json::to_value(known).map(|known| self.render("", &known).into_bytes())
         };
         text.expect("a record has only structs, lists, strings and integers")
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     fn collect(&mut self, name: &str, all: &RawValue, known: &Value) -> serde_json::Result<()> {

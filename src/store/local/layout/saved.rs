@@ -1,8 +1,11 @@
 //! The stored state of a key, and its reconciliation with the processes that are actually alive.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::backlog::Backlog;
+use super::bystanders::Bystanders;
 use super::extras::Extras;
 use crate::claim::{
     AcquireRequest, Applied, ClaimId, ClaimOptions, Entry, EventKind, Memory, Op, Owner, RenewRequest, State,
@@ -15,6 +18,8 @@ use crate::timing;
 
 /// The greatest number in a state file. Up to here, every JSON parser represents integers exactly.
 pub(super) const GREATEST: u64 = (1 << 53) - 1;
+/// Describes a state file with a number above [`GREATEST`].
+pub(super) const OUT_OF_RANGE: &str = "has numbers that are out of range";
 
 /// The content of a key's state file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -31,6 +36,9 @@ pub(in crate::store::local) struct Saved {
     pub(super) backlog: Backlog,
     #[serde(skip)]
     pub(super) extras: Extras,
+    /// The holders that `state` lacks. Only [`Self::parse_for`] leaves any out.
+    #[serde(skip)]
+    pub(in crate::store::local) bystanders: Bystanders,
     /// The time until which the state file must be kept, because a paused claim may resume. That claim needs the last
     /// token to detect whether another claim has held the key meanwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -51,6 +59,7 @@ impl Saved {
             state,
             backlog: Backlog::default(),
             extras: Extras::default(),
+            bystanders: Bystanders::default(),
             memory: Memory::default(),
         }
     }
@@ -67,8 +76,25 @@ impl Saved {
         Ok(Self { extras, ..saved })
     }
 
+    /// Like [`Self::parse`], but leaves out the bystanders of an operation on claim `id`.
+    pub(super) fn parse_for(text: &Arc<Vec<u8>>, id: ClaimId, host: &Host) -> serde_json::Result<Self> {
+        // An unknown member may contain anything, even text that looks like holders.
+        if let Some((bystanders, rest)) = Bystanders::split(text, id, host)
+            && let Ok(saved) = Self::parse(rest.as_bytes())
+            && saved.extras.is_empty()
+        {
+            return Ok(Self { bystanders, ..saved });
+        }
+        Self::parse(text)
+    }
+
     pub(in crate::store::local) fn encode(&self) -> Vec<u8> {
-        self.extras.encode(self)
+        if self.bystanders.count() == 0 {
+            return self.extras.encode(self);
+        }
+        let mut rest = self.clone();
+        let parsed = std::mem::take(&mut rest.state.holders);
+        self.bystanders.encode(&parsed, &self.extras, &self.extras.encode(&rest))
     }
 
     /// Returns the state without waiters and ended claims, to rebuild a damaged file, if claim `id` holds exclusively.
@@ -119,7 +145,13 @@ impl Saved {
     }
 
     /// Applies `op` to the key's state, after expiring claims whose processes have died. Also returns those claims.
-    pub(in crate::store::local) fn apply(&mut self, op: &Op, fifos: &Fifos, now_us: u64) -> (Applied, Vec<ClaimId>) {
+    /// An error describes the damage to a holder.
+    pub(in crate::store::local) fn apply(
+        &mut self,
+        op: &Op,
+        fifos: &Fifos,
+        now_us: u64,
+    ) -> Result<(Applied, Vec<ClaimId>), String> {
         if let Op::Acquire(AcquireRequest { metadata, .. }) | Op::Renew(RenewRequest { metadata, .. }) = op
             && Owner::from_members(metadata).pause_at_most_ms.is_some()
         {
@@ -127,11 +159,7 @@ impl Saved {
         }
         let may_queue = matches!(op, Op::Acquire(_)) && !self.has_holder(op.id());
         let requester = may_queue.then_some(op.id());
-        let mut expired = if self.is_plain_renewal(op, fifos, now_us) {
-            Vec::new()
-        } else {
-            self.expire_dead(fifos, requester, now_us)
-        };
+        let mut expired = self.prepare(op, fifos, requester, now_us)?;
         if may_queue && is_superseding(op) {
             // Remove dead superseding waiters from the whole queue, so that no build is refused in favour of a dead
             // build.
@@ -142,7 +170,7 @@ impl Saved {
         let mut applied = self.memory.apply(&mut self.state, op, now_us);
         // The operation may have granted the key to a dead process: repeat until the new holder is alive.
         while applied.events.last().is_some_and(|event| event.what == EventKind::Served) {
-            let dead = self.expire_dead(fifos, None, now_us);
+            let dead = self.prepare(op, fifos, None, now_us)?;
             if dead.is_empty() {
                 break;
             }
@@ -151,16 +179,30 @@ impl Saved {
             transaction.serve();
             applied.events.extend(transaction.events);
         }
-        (applied, expired)
+        Ok((applied, expired))
     }
 
-    /// Whether `op` renews a live holder that no waiter could join, so that the deaths of other holders change nothing.
-    /// To look for those would be a large part of the work for hundreds of readers.
-    fn is_plain_renewal(&self, op: &Op, fifos: &Fifos, now_us: u64) -> bool {
-        let is_live = |entry: &Entry| entry.until_ms > now_us / 1000 && !(entry.process && fifos.is_dead(entry.id));
-        matches!(op, Op::Renew(request) if !request.is_announcement())
-            && self.state.holders.iter().any(|held| held.id == op.id() && is_live(held))
-            && self.state.queue.first().is_none_or(|waiter| waiter.limit.is_exclusive() && is_live(waiter))
+    /// Calls [`Self::expire_dead`]. If the bystanders could then change the outcome of `op`, includes them too.
+    fn prepare(
+        &mut self,
+        op: &Op,
+        fifos: &Fifos,
+        requester: Option<ClaimId>,
+        now_us: u64,
+    ) -> Result<Vec<ClaimId>, String> {
+        let mut expired = self.expire_dead(fifos, requester, now_us);
+        let could_matter = || is_superseding(op) || self.bystanders.could_matter(&self.state, op, now_us / 1000);
+        if self.bystanders.count() == 0 || !could_matter() {
+            return Ok(expired);
+        }
+        let holders = self.bystanders.parse(&self.state.holders, &mut self.extras).map_err(|it| unreadable(&it))?;
+        if !holders.iter().all(is_in_range) {
+            return Err(OUT_OF_RANGE.into());
+        }
+        self.state.holders = holders;
+        self.bystanders = Bystanders::default();
+        expired.extend(self.expire_dead(fifos, requester, now_us));
+        Ok(expired)
     }
 
     /// Expires the leases of dead holders. Removes the dead waiters at the head of the queue and those directly ahead
@@ -220,6 +262,11 @@ impl Saved {
         let may_return = self.memory.displaced.iter().any(|displaced| displaced.until_ms > now_us / 1000);
         holders.is_empty() && queue.is_empty() && tombstones.is_empty() && !is_needed && !may_return
     }
+}
+
+/// Describes a state file that cannot be parsed.
+pub(super) fn unreadable(error: &serde_json::Error) -> String {
+    format!("cannot be read: {error}")
 }
 
 fn null_as_empty<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Backlog, D::Error> {

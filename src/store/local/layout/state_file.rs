@@ -11,6 +11,7 @@
 use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::FileExt;
+use std::sync::Arc;
 
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
@@ -42,7 +43,7 @@ pub(in crate::store::local) struct Frame {
     pub(in crate::store::local) layout: u8,
     /// How many times the state file has been written; 0 if the frame is not intact.
     pub(super) generation: u64,
-    pub(in crate::store::local) text: Vec<u8>,
+    pub(in crate::store::local) text: Arc<Vec<u8>>,
     /// Whether this copy has the checksum of 0.1.0's first build.
     has_first_checksum: bool,
 }
@@ -57,6 +58,11 @@ impl Frame {
     /// Reads a frame of at most `longest` bytes. A damaged frame is returned empty, unless it has a newer layout: then
     /// its text is all the bytes that were read.
     pub(in crate::store::local) fn read(file: &File, offset: u64, longest: usize) -> nix::Result<Self> {
+        Self::read_after(0, file, offset, longest)
+    }
+
+    /// Like [`Self::read`], but also returns an empty frame for one of this layout up to the generation `known`.
+    fn read_after(known: u64, file: &File, offset: u64, longest: usize) -> nix::Result<Self> {
         let read = |length: usize| {
             let mut bytes = vec![0; length];
             let length = file.read_at(&mut bytes, offset).map_err(|error| sys::errno_of(&error))?;
@@ -71,6 +77,7 @@ impl Frame {
         // Reject generation `u64::MAX`, which could not be incremented. rlock never gets that far.
         if let [Some(generation), Some(length), Some(sum)] = fields
             && (1..u64::MAX).contains(&generation)
+            && (generation > known || layout != WITH_QUEUE)
             && let Some(end) = usize::try_from(length + HEAD as u64).ok().filter(|end| *end <= longest)
         {
             if end > BLOCK {
@@ -84,11 +91,11 @@ impl Frame {
                 if has_first_checksum || checksum(generation, text) == sum {
                     bytes.truncate(end);
                     bytes.drain(..HEAD);
-                    return Ok(Self { layout, generation, text: bytes, has_first_checksum });
+                    return Ok(Self { layout, generation, text: bytes.into(), has_first_checksum });
                 }
             }
         }
-        let damaged = Self { layout, text: bytes, ..Self::default() };
+        let damaged = Self { layout, text: bytes.into(), ..Self::default() };
         Ok(if damaged.is_newer() { damaged } else { Self::default() })
     }
 
@@ -149,7 +156,7 @@ impl StateFile {
                     file => file?,
                 };
             // A read error is damage like any other.
-            let frame = Frame::read(&file, 0, LONGEST).unwrap_or_default();
+            let frame = Frame::read_after(state_file.frame.generation, &file, 0, LONGEST).unwrap_or_default();
             if state_file.frame.ignores(&frame) {
                 state_file.ignored = Some(frame);
             } else if frame.ignores(&state_file.frame) {
@@ -258,7 +265,7 @@ mod tests {
         assert!(read(&fd).is_broken());
         for text in ["one", "two", "three", &"long".repeat(5000), "", "before"] {
             read(&fd).write(&fd, text.as_bytes(), 0).unwrap();
-            assert_eq!(read(&fd).frame.text, text.as_bytes());
+            assert_eq!(*read(&fd).frame.text, text.as_bytes());
         }
         // A write that is cut off at any byte leaves an intact copy.
         let mut before = read(&fd);
@@ -270,7 +277,7 @@ mod tests {
         for torn in 0..HEAD + 4 {
             // Tear the second write, then the first.
             std::fs::write(&other, [&whole[..torn], &others[torn..]].concat()).unwrap();
-            assert_eq!(read(&fd).frame.text, b"last", "{torn}");
+            assert_eq!(*read(&fd).frame.text, b"last", "{torn}");
             std::fs::write(&other, &others).unwrap();
             std::fs::write(&path, [&whole[..torn], &old[torn..]].concat()).unwrap();
             assert_eq!(read(&fd).frame.text, before.frame.text, "{torn}");
@@ -297,11 +304,11 @@ mod tests {
         std::fs::write(temp.path().join("b"), head(2, 0xffff_ffff)).unwrap();
         File::options().write(true).open(temp.path().join("b")).unwrap().set_len(5 << 30).unwrap();
         let began = resident();
-        assert_eq!(read(&fd).frame.text, text);
+        assert_eq!(*read(&fd).frame.text, text);
         assert!(resident() < began + (1 << 30));
         std::fs::write(temp.path().join("b"), [head(u64::MAX, 5).as_bytes(), text].concat()).unwrap();
         read(&fd).write(&fd, b"next", 0).unwrap();
-        assert_eq!(read(&fd).frame.text, b"next");
+        assert_eq!(*read(&fd).frame.text, b"next");
     }
 
     /// The peak resident memory of this process, in bytes.

@@ -5,7 +5,8 @@
 //! last reader exits, and writing a byte wakes the owner. So nothing busy-waits and no pid is ever trusted. A file lock
 //! would also report the death, but only to a thread that blocks on it.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeSet;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
@@ -57,14 +58,14 @@ pub(in crate::store::local) struct Fifos {
     root: Arc<Root>,
     /// The directory of the FIFOs, opened on first use. An acquire request for a free key never needs it.
     dir: OnceCell<OwnedFd>,
-    /// Caches the last claim that was found alive. If it dies during the operation,
-    /// the waiter behind it is still woken.
-    alive: Cell<Option<ClaimId>>,
+    /// The claims that were not found dead, so that each is checked once. If a claim dies during the operation, the
+    /// waiter behind it is still woken.
+    alive: RefCell<BTreeSet<ClaimId>>,
 }
 
 impl Fifos {
     pub(in crate::store::local) fn new(root: &Arc<Root>) -> Self {
-        Self { root: Arc::clone(root), dir: OnceCell::new(), alive: Cell::new(None) }
+        Self { root: Arc::clone(root), dir: OnceCell::new(), alive: RefCell::default() }
     }
 
     fn dir(&self) -> Option<&OwnedFd> {
@@ -74,7 +75,7 @@ impl Fifos {
 
     /// Treats claim `id` as alive without a system call. For a claim whose FIFO this process has open.
     pub(in crate::store::local) fn assume_alive(&self, id: Option<ClaimId>) {
-        self.alive.set(id);
+        self.alive.borrow_mut().extend(id);
     }
 
     pub(in crate::store::local) fn liveness(&self, id: ClaimId) -> ClaimLiveness {
@@ -90,9 +91,9 @@ impl Fifos {
     }
 
     pub(in crate::store::local) fn is_dead(&self, id: ClaimId) -> bool {
-        let is_dead = self.alive.get() != Some(id) && matches!(self.liveness(id), ClaimLiveness::Dead);
+        let is_dead = !self.alive.borrow().contains(&id) && matches!(self.liveness(id), ClaimLiveness::Dead);
         if !is_dead {
-            self.alive.set(Some(id));
+            self.assume_alive(Some(id));
         }
         is_dead
     }
