@@ -93,9 +93,12 @@ impl Bystanders {
         self.all().count()
     }
 
-    /// Whether the bystanders could keep out a claim, or decide its slot, when `op` is applied to `state`. The leases
-    /// of the dead holders in `state` must have been ended.
+    /// Whether the bystanders could expire, keep out a claim or decide its slot when `op` is applied to `state`. The
+    /// leases of the dead holders in `state` must have been ended.
     pub(super) fn could_matter(&self, state: &State, op: &Op, now_ms: u64) -> bool {
+        if self.all().any(|held| held.until_ms <= now_ms) {
+            return true;
+        }
         let live = || state.holders.iter().filter(|held| held.until_ms > now_ms);
         let staying = live().filter(|held| held.id != op.id()).count();
         let mut limits = self.all().map(|held| held.limit).chain(live().map(|held| held.limit));
