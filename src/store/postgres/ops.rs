@@ -263,7 +263,7 @@ impl Postgres {
         }
         let known_lease = claim.holds.clone().map(|entry| KnownLease::of(entry, snapshot, sent));
         let is_waiting = claim.waits.is_some() && matches!(op, Op::Acquire(_));
-        let place = is_waiting.then(|| Place::after(before, lineup, snapshot.now_ms(), BootInstant::now()));
+        let place = is_waiting.then(|| Place::after(before, lineup, snapshot.now_ms(), (sent, BootInstant::now())));
         self.claims.insert((key.clone(), id), ClaimState { version, known_lease, place });
     }
 }

@@ -36,19 +36,31 @@ pub(super) struct Place {
     since: BootInstant,
     /// For each of the last two refreshes, the time that the queue took to advance by one. `None` if it stood still.
     paces: [Option<Duration>; 2],
+    /// How long the last refresh took, with its login.
+    took: Duration,
     seen_at: BootInstant,
     /// How long the waiter rests if it has no connection.
     pub(super) rest: Duration,
 }
 
 impl Place {
-    /// Returns the place after a reply that has arrived `now`, and shows `lineup` at the server's time `now_ms`.
-    pub(super) fn after(before: Option<Self>, lineup: &Lineup, now_ms: u64, now: BootInstant) -> Self {
+    /// Returns the place after a request that was `sent` and is answered `now`. It has found `lineup` at the server's
+    /// time `now_ms`.
+    pub(super) fn after(
+        before: Option<Self>,
+        lineup: &Lineup,
+        now_ms: u64,
+        (sent, now): (BootInstant, BootInstant),
+    ) -> Self {
         let position = lineup.position;
         let since = before.filter(|before| before.position == position).map_or(now, |before| before.since);
         let pace = before.and_then(|it| now.since(it.seen_at).checked_div(count(it.position.saturating_sub(position))));
         let paces = [pace, before.and_then(|before| before.paces[0])];
-        Self { position, since, paces, seen_at: now, rest: offline_rest(lineup, now_ms, paces) }
+        let took = now.since(sent);
+        // Relieve a server that cannot keep up: two slow refreshes in a row lengthen the rest, at most to twice.
+        let delay = before.map_or(Duration::ZERO, |before| before.took.min(took).min(timing::REFRESH));
+        let rest = offline_rest(lineup, now_ms, paces, 1.0 + delay.div_duration_f64(timing::REFRESH));
+        Self { position, since, paces, took, seen_at: now, rest }
     }
 
     pub(super) fn is_far(self) -> bool {
@@ -66,10 +78,10 @@ fn count(positions: usize) -> u32 {
 
 /// Returns how long a waiter without a connection rests. Waiters whose places have expired do not count.
 ///
-/// In a queue that stands still, that depends on the position and on the queue's length. While the queue moves, the
-/// rest ends at the waiter's earliest turn, which follows from when the waiters ahead return. Once two `paces` show
-/// that the queue is slower, it ends halfway to the front. One pace proves nothing, since it may include a stall.
-fn offline_rest(lineup: &Lineup, now_ms: u64, paces: [Option<Duration>; 2]) -> Duration {
+/// In a queue that stands still, that depends on the position, the queue's length and the factor `relief`. While the
+/// queue moves, the rest ends at the waiter's earliest turn, which follows from when the waiters ahead return. Once two
+/// `paces` show that the queue is slower, it ends halfway to the front. One proves nothing, as it may include a stall.
+fn offline_rest(lineup: &Lineup, now_ms: u64, paces: [Option<Duration>; 2], relief: f64) -> Duration {
     let is_live = |until_ms: &&u64| **until_ms > now_ms;
     let length = count(lineup.until_ms.iter().filter(is_live).count());
     let ahead = || lineup.until_ms.iter().take(lineup.position.saturating_sub(1)).filter(is_live);
@@ -77,7 +89,7 @@ fn offline_rest(lineup: &Lineup, now_ms: u64, paces: [Option<Duration>; 2]) -> D
 
     let step = PER_POSITION * length.clamp(CROWD, LARGE_CROWD) / CROWD;
     let shared = timing::REFRESH.max(timing::REFRESH * length / LARGE_CROWD);
-    let longest = (shared + step * position).min(LONGEST_ABSENCE);
+    let longest = (shared + step * position).mul_f64(relief).min(LONGEST_ABSENCE);
 
     let turn = ahead().fold(step, |turn, until_ms| turn.max(absence::left(*until_ms, now_ms)) + step);
     match paces {

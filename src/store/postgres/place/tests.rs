@@ -54,7 +54,8 @@ impl SimulatedQueue {
         }
         self.until_ms[waiter] = now_ms + HEARTBEAT_MS;
         let lineup = Lineup { position: waiter - self.served + 1, until_ms: self.until_ms[self.served..].to_vec() };
-        let place = Place::after(self.places[waiter], &lineup, now_ms, BootInstant::at(MS(now_ms)));
+        let now = BootInstant::at(MS(now_ms));
+        let place = Place::after(self.places[waiter], &lineup, now_ms, (now, now));
         self.places[waiter] = Some(place);
         if place.is_far() {
             self.until_ms[waiter] += ms(place.rest);
@@ -110,11 +111,17 @@ fn a_queue_of_longer_commands_is_not_held_up_and_logs_in_no_more_often() {
 
 /// Returns the rest of the last waiter after refreshes that come a second apart, and find these `positions`.
 fn rest_ms(positions: &[usize]) -> u64 {
-    let refresh = |before, (position, second): (&usize, u64)| {
+    slow_rest_ms(positions, &[0; 4])
+}
+
+/// The same for refreshes that take `took_ms`.
+fn slow_rest_ms(positions: &[usize], took_ms: &[u64]) -> u64 {
+    let refresh = |before, ((position, took_ms), second): ((&usize, &u64), u64)| {
+        let sent = BootInstant::at(Duration::from_secs(second));
         let lineup = Lineup { position: *position, until_ms: vec![HEARTBEAT_MS; *position] };
-        Some(Place::after(before, &lineup, 0, BootInstant::at(Duration::from_secs(second))))
+        Some(Place::after(before, &lineup, 0, (sent, sent + MS(*took_ms))))
     };
-    ms(positions.iter().zip(0..).fold(None, refresh).unwrap().rest)
+    ms(positions.iter().zip(took_ms).zip(0..).fold(None, refresh).unwrap().rest)
 }
 
 #[test]
@@ -134,12 +141,19 @@ fn a_waiter_that_advances_rests_until_its_earliest_turn_or_halfway_by_the_faster
 }
 
 #[test]
+fn two_slow_refreshes_in_a_row_lengthen_a_rest() {
+    let rests = [[900, 0], [0, 900], [500, 900], [3000, 3000]].map(|took_ms| slow_rest_ms(&[100, 100], &took_ms));
+    assert_eq!(rests, [3000, 3000, 4500, 6000]);
+    assert_eq!(slow_rest_ms(&[1000, 1000], &[3000; 2]), ms(LONGEST_ABSENCE));
+}
+
+#[test]
 fn a_waiter_returns_after_those_ahead_and_does_not_count_the_dead() {
     let mut lineup = Lineup { position: 1050, until_ms: [vec![1; 1000], vec![HEARTBEAT_MS; 100]].concat() };
-    assert_eq!(offline_rest(&lineup, 1, [None; 2]), MS(2000));
+    assert_eq!(offline_rest(&lineup, 1, [None; 2], 1.0), MS(2000));
     lineup.until_ms[1039] += 1501;
     lineup.until_ms[1050] += 9000;
-    assert_eq!(offline_rest(&lineup, 1, [Some(MS(1)), None]), MS(1700));
+    assert_eq!(offline_rest(&lineup, 1, [Some(MS(1)), None], 1.0), MS(1700));
 }
 
 #[test]
