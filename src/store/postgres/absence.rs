@@ -1,8 +1,8 @@
 //! Keeps the place and the grant of a waiter that rests without a connection. No clock, no I/O.
 //!
-//! Before it logs out, the waiter moves the end of its place to [`timing::HEARTBEAT`] after its return. If it is granted
-//! the key meanwhile, its time to confirm that counts from its return too. So it cannot miss its turn, and a dead waiter
-//! holds up the queue until [`timing::WINDOW`] after it should have returned.
+//! Before it logs out, the waiter moves the end of its place to [`timing::HEARTBEAT`] after its return. If it is
+//! granted the key meanwhile, its time to confirm that counts from its return too. So it does not miss its turn, and a
+//! dead waiter holds up the queue until [`timing::WINDOW`] after it should have returned.
 
 use std::collections::HashMap;
 use std::time::Duration;
