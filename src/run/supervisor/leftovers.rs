@@ -154,6 +154,7 @@ mod tests {
     }
 
     fn check(run: &mut Supervisor, ms: u64, count: usize) -> Vec<Action> {
+        assert_eq!(run.next(Input::Reaped, at(ms)), []);
         assert_eq!(run.next(Input::Tick, at(ms)), [Action::CheckTree]);
         run.next(Input::Survivors(count), at(ms))
     }
