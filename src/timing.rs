@@ -150,7 +150,7 @@ pub const LISTEN_AFTER: Duration = Duration::from_millis(100);
 
 /// How long a waiter stays queued after its last request. However many waiters died, the next live one gets the key
 /// within 14 s: this time, 3 s for an unconfirmed grant to expire, and 1 s until its next request. Waiters that poll
-/// less often also send a request when a lease expires.
+/// less often also send a request when a lease expires. On PostgreSQL, the rest of a waiter far back comes on top.
 pub const HEARTBEAT: Duration = Duration::from_secs(10);
 
 /// How long past its lease a store remembers an ended claim, so that a delayed request cannot revive it. This exceeds
