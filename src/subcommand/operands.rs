@@ -7,11 +7,13 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use super::client::RetryingClient;
 use super::damage::why_damaged;
+use super::read_ahead::ReadAhead;
 use crate::exit::ExitKind;
+use crate::job::History;
 use crate::key::Key;
 use crate::report::ticked;
 use crate::settings::{Operands, Patterns};
-use crate::store::{Scope, glob};
+use crate::store::{KeyStatus, Scope, glob};
 use crate::text::shown;
 
 pub(super) struct NamesAndGlobs {
@@ -26,8 +28,9 @@ impl NamesAndGlobs {
     pub(super) fn of(client: &mut RetryingClient<'_>, operands: &Operands, scope: Scope) -> anyhow::Result<Self> {
         let mut names = operands.keys.clone();
         let mut globs = Vec::new();
+        let mut records = RecordCheck::new(&operands.patterns, scope);
         for pattern in &operands.patterns {
-            match named_by(client, pattern, scope)? {
+            match named_by(client, pattern, &mut records)? {
                 Some(key) => names.push(key),
                 None => globs.push(pattern.clone()),
             }
@@ -55,9 +58,9 @@ pub(super) fn unmatched<'a>(client: &RetryingClient<'_>, globs: &'a Patterns, ke
 }
 
 /// The only key that `pattern` stands for; `None` if it is a glob.
-fn named_by(client: &mut RetryingClient<'_>, pattern: &str, scope: Scope) -> anyhow::Result<Option<Key>> {
+fn named_by(client: &mut RetryingClient<'_>, pattern: &str, records: &mut RecordCheck) -> anyhow::Result<Option<Key>> {
     if let Ok(key) = Key::parse(pattern)
-        && is_on_record(client, &key, scope)?
+        && records.has(client, &key)?
     {
         if let Some(start) = pattern.strip_suffix('*') {
             let (key, glob) = (ticked(pattern), ticked(&format!("{start}**")));
@@ -72,16 +75,31 @@ fn named_by(client: &mut RetryingClient<'_>, pattern: &str, scope: Scope) -> any
     Ok(Some(key))
 }
 
-fn is_on_record(client: &mut RetryingClient<'_>, key: &Key, scope: Scope) -> anyhow::Result<bool> {
-    if client.audit.table_names().any(|name| glob::literal(name.as_str()).as_deref() == Some(key.as_str())) {
-        return Ok(true);
+/// Finds out which patterns are the exact names of keys on record.
+struct RecordCheck {
+    scope: Scope,
+    logs: ReadAhead<History>,
+    locks: ReadAhead<KeyStatus>,
+}
+
+impl RecordCheck {
+    fn new(patterns: &[String], scope: Scope) -> Self {
+        let keys: Vec<_> = patterns.iter().flat_map(|pattern| Key::parse(pattern)).collect();
+        Self { scope, logs: ReadAhead::new(&keys), locks: ReadAhead::new(&keys) }
     }
-    match client.history(key, 1) {
-        Ok(log) if log.exists() => Ok(true),
-        Ok(_) => Ok(scope.has_keys_in_use() && client.inspect(key).is_ok_and(|status| !status.holders.is_empty())),
-        Err(error) if why_damaged(&error).is_some() => Ok(true),
-        // A login for `job:*` may not read the key `*`.
-        Err(error) if ExitKind::of(&error) == ExitKind::Refused => Ok(false),
-        Err(error) => Err(error),
+
+    fn has(&mut self, client: &mut RetryingClient<'_>, key: &Key) -> anyhow::Result<bool> {
+        if client.audit.table_names().any(|name| glob::literal(name.as_str()).as_deref() == Some(key.as_str())) {
+            return Ok(true);
+        }
+        match self.logs.history(client, key, 1) {
+            Ok(log) if log.exists() => Ok(true),
+            Ok(_) => Ok(self.scope.has_keys_in_use()
+                && self.locks.inspect(client, key).is_ok_and(|status| !status.holders.is_empty())),
+            Err(error) if why_damaged(&error).is_some() => Ok(true),
+            // A login for `job:*` may not read the key `*`.
+            Err(error) if ExitKind::of(&error) == ExitKind::Refused => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 }

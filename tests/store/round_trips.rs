@@ -306,6 +306,31 @@ fn a_hundred_jobs_are_retired_in_bulk<P: TestStore>(fixture: &Fixture<P>) {
 
 #[test]
 #[ignore = "needs Redis"]
+fn history_and_retire_take_no_round_trip_for_each_glob() {
+    let fixture = Fixture::single();
+    for key in ["job[7]", "job7", "job8"] {
+        fixture.run(key, &["true"]).done().code(0);
+    }
+    let far = Far::new(&fixture);
+    let globs: Vec<_> = ["job[6]".into(), "job[7]".into(), "job[8]".into()]
+        .into_iter()
+        .chain((0..40).map(|n| format!("{n}:*")))
+        .collect();
+    let with_globs =
+        |args: &[&'static str]| args.iter().copied().chain(globs.iter().map(String::as_str)).collect::<Vec<_>>();
+
+    let entries = far.within(20, 0, &with_globs(&["history", "--json"])).json();
+    let keys: BTreeSet<_> = entries.iter().map(|entry| entry["key"].as_str().unwrap()).collect();
+    assert_eq!(keys, ["job8", "job[7]"].into());
+    let said = far.within(20, 1, &with_globs(&["retire"])).stderr;
+    assert!(
+        said.contains("`job[7]`: retired") && said.contains("`job8`: retired") && !said.contains("`job7`"),
+        "{said}"
+    );
+}
+
+#[test]
+#[ignore = "needs Redis"]
 fn the_warnings_of_freeze_take_no_round_trip_for_each_name() {
     let fixture = Fixture::single();
     let far = Far::new(&fixture);
