@@ -10,6 +10,8 @@
 //!
 //! Sweeping is best effort, since a later sweep gets the rest.
 
+use std::collections::BTreeSet;
+
 use super::client::host::Host;
 use super::client::key_dir::{DirAccess, KeyDir, name_of};
 use super::client::root::Root;
@@ -18,6 +20,7 @@ use super::layout::{Decoded, queue};
 use super::mirror::task::MirrorTask;
 use super::wait::fifo::Fifos;
 use super::{Local, builds, freezes, history, once};
+use crate::claim::ClaimId;
 use crate::clock::{BootInstant, us, wall};
 use crate::key::Key;
 use crate::store::{Reason, StoreResult};
@@ -85,22 +88,26 @@ impl Local {
         let Ok(Some(root)) = self.root(false) else { return };
         let in_use = name_of(in_use);
         let names = KeyDir::names(Some(&root), &self.url).unwrap_or_default();
+        // Only its FIFO shows the next operation that a listed holder is dead.
+        let mut listed = BTreeSet::new();
         for name in names.iter().filter(|name| **name != in_use).take_while(|_| !sweep.is_over()) {
-            self.remove_if_idle(name, &host, sweep);
+            listed.extend(self.remove_if_idle(name, &host, sweep).unwrap_or_default());
         }
         if !sweep.is_over() {
-            Fifos::new(&root).sweep();
+            Fifos::new(&root).sweep(&listed);
             KeyDir::sweep(&root);
             sweep_records(&root);
             self.plan_task(MirrorTask::Sweep);
         }
     }
 
-    fn remove_if_idle(&mut self, name: &str, host: &Host, sweep: SweepReason) {
+    /// Removes the key's directory `name` if it is idle. Otherwise returns its stored holders, if they can be read.
+    fn remove_if_idle(&mut self, name: &str, host: &Host, sweep: SweepReason) -> Option<Vec<ClaimId>> {
         // The deadline is now, which skips directories that are in use.
-        let Ok(Some(key_dir)) = self.lock(name, DirAccess::Write, BootInstant::now()) else { return };
-        let Ok((state_file, fifos)) = self.read(&key_dir, DirAccess::Read) else { return };
-        let Ok(Decoded::Known(mut saved)) = self.decode(&key_dir, &state_file, None, &fifos) else { return };
+        let key_dir = self.lock(name, DirAccess::Write, BootInstant::now()).ok()??;
+        let (state_file, fifos) = self.read(&key_dir, DirAccess::Read).ok()?;
+        let Ok(Decoded::Known(mut saved)) = self.decode(&key_dir, &state_file, None, &fifos) else { return None };
+        let holders = saved.state.holders.iter().map(|held| held.id).collect();
         let now_us = saved.now_us(host);
         let expire_and_check = |saved: &mut Saved| {
             saved.expire_dead(&fifos, None, now_us);
@@ -111,15 +118,16 @@ impl Local {
             saved.is_unused(now_us) && sweep.can_forget(saved.state.last_token, now_us)
         };
         // Check the state file alone first, to avoid reading the queue file of a busy key.
-        if !expire_and_check(&mut saved) {
-            return;
+        let is_idle = expire_and_check(&mut saved)
+            && queue::load_all(&key_dir, &mut saved).is_ok()
+            && expire_and_check(&mut saved);
+        if !is_idle {
+            return Some(holders);
         }
-        let Ok(()) = queue::load_all(&key_dir, &mut saved) else { return };
-        if expire_and_check(&mut saved) {
-            // Frees the descriptors that the removal needs.
-            drop(state_file);
-            key_dir.remove();
-        }
+        // Frees the descriptors that the removal needs.
+        drop(state_file);
+        key_dir.remove();
+        None
     }
 }
 

@@ -208,6 +208,21 @@ fn a_release_that_sweeps_finds_every_dead_holder() {
 }
 
 #[test]
+#[ignore = "slow: takes 62 s"]
+fn a_sweep_from_another_key_keeps_the_fifo_of_a_dead_holder() {
+    let mut readers = Readers::new(CROWD, Limit::SHARED);
+    readers.kill([LATE]);
+    // A sweep leaves the FIFOs of the last minute alone.
+    std::thread::sleep(std::time::Duration::from_secs(62));
+    let mut store = readers.local.open();
+    store.acquire("other", 0x100);
+    store.release("other", 0x100);
+
+    readers.kill((1..=CROWD).filter(|claim| *claim != LATE));
+    expect!(readers.ask(1001, Limit::EXCLUSIVE), AcquireResult::Granted { .. });
+}
+
+#[test]
 fn unknown_members_survive_among_many_holders() {
     let like_a_holder = r#"{"id":"00000000000000000000000000000fff","limit":0,"process":true,"number":0,"since_ms":0,"#
         .to_owned()

@@ -131,10 +131,11 @@ impl Fifos {
     }
 
     /// Removes the FIFOs of processes that were killed before their first acquire request or after their lease had
-    /// expired.
-    pub(in crate::store::local) fn sweep(&self) {
+    /// expired, except for those of the `listed` holders.
+    pub(in crate::store::local) fn sweep(&self, listed: &BTreeSet<ClaimId>) {
         let Some(dir) = self.dir() else { return };
         let stale = names_in(dir, ".").unwrap_or_default().into_iter().filter(|name| is_stale(dir, name));
-        self.remove(stale.filter_map(|name| ClaimId::parse(&name)).filter(|id| self.is_dead(*id)));
+        let ids = stale.filter_map(|name| ClaimId::parse(&name));
+        self.remove(ids.filter(|id| !listed.contains(id) && self.is_dead(*id)));
     }
 }
