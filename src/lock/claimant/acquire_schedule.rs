@@ -230,6 +230,9 @@ impl AcquireSchedule {
         self.too_slow = None;
         self.backoff = timing::FIRST_PAUSE;
         let rest = if self.pace == Some(Pace::Absent) {
+            // Nothing wakes this waiter, so it asks once more just before `--wait` ends. It may have the key by then.
+            let last = self.wait_ends_at().map(|end| end.before(timing::REFRESH)).filter(|last| *last > now);
+            let rest = last.map_or(rest, |last| rest.min(last.since(now)));
             self.deferred_at = now + rest;
             rest
         } else {

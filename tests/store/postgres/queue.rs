@@ -129,7 +129,7 @@ fn lengthen(fixture: &Fixture, length: u128) {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn the_last_of_a_thousand_waiters_logs_in_only_to_queue_and_to_leave_at_the_end_of_its_wait() {
+fn the_last_of_a_thousand_waiters_logs_in_only_to_queue_to_ask_a_last_time_and_to_leave() {
     let fixture = used("");
     let _others = crowd(&fixture);
     lengthen(&fixture, 999);
@@ -144,7 +144,20 @@ fn the_last_of_a_thousand_waiters_logs_in_only_to_queue_and_to_leave_at_the_end_
     fixture.run("job", &["-q", "--wait=8s", "--store-timeout=4s", "true"]).env("RLOCK_URL", url).done().code(75);
     assert!(began.elapsed().as_secs() < 30, "the wait has outlasted a rest");
     // A stall of the machine may cost one more connection, which probes the server.
-    assert!((2..=3).contains(&logins.load(Ordering::Relaxed)), "{logins:?}");
+    assert!((3..=4).contains(&logins.load(Ordering::Relaxed)), "{logins:?}");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_waiter_that_is_away_takes_a_free_key_before_its_wait_ends() {
+    let fixture = used("");
+    let _others = crowd(&fixture);
+    lengthen(&fixture, 999);
+    let run = fixture.run("job", &["-q", "--wait=10s", "echo", "ran"]).start();
+    let waiters = || fixture.store.sql("SELECT count(*) FROM rlock.rlock_claims WHERE role = 'waiter'");
+    kit::until("it has queued", || waiters() == "1000");
+    fixture.store.sql("DELETE FROM rlock.rlock_claims WHERE arrival < (SELECT max(arrival) FROM rlock.rlock_claims)");
+    run.done().is(0, "ran\n");
 }
 
 #[test]
