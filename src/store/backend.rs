@@ -374,6 +374,8 @@ pub enum Scope {
     Jobs,
     /// Like `Jobs`, but leaves out logs that are stored apart from the locks and that this user may not list.
     Either,
+    /// The keys of `Either`, as soon as possible. Their statuses may be empty.
+    Names,
     /// Keys that may have a log, `--once` records or a build number. They are reported with an empty status.
     Recorded,
     /// The keys of `Recorded`, and those of `InUse` with their statuses.

@@ -41,7 +41,7 @@ pub(crate) fn keys(settings: &Settings) -> anyhow::Result<Exit> {
         _ => true,
     };
     // A user may have the right to only the logs, or only the locks. The first search does without the former.
-    for scope in [Scope::Either, Scope::Logged] {
+    for scope in [Scope::Names, Scope::Logged] {
         let searched = client.request(|store, deadline| {
             store.search(SearchQuery { scope, pattern: None, request_timeout: deadline.left() }, &mut visit)
         });

@@ -284,6 +284,16 @@ fn export_tab_and_unmatched_globs_scan_a_quorum_once() {
 
 #[test]
 #[ignore = "needs Redis"]
+fn tab_inspects_no_key_that_has_a_log() {
+    let fixture = Fixture::single();
+    fixture.run("job", &["true"]).done().code(0);
+    let before = fixture.server().calls("type");
+    fixture.rlock(["list"]).env("_RLOCK_COMPLETE_KEYS", "1").done().is(0, "job\n");
+    assert_eq!(fixture.server().calls("type"), before);
+}
+
+#[test]
+#[ignore = "needs Redis"]
 fn tab_and_export_find_the_logs_for_a_user_who_may_not_read_locks() {
     let fixture = Fixture::single();
     fixture.run("job", &["true"]).done().code(0);

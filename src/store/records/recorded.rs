@@ -565,7 +565,8 @@ impl Backend for Recorded {
     fn search(&mut self, query: SearchQuery<'_>, visit: Visit<'_>) -> StoreResult<()> {
         if query.scope.has_logged_keys() {
             match history::search(self.store.as_mut(), query, visit) {
-                Ok(()) | Err(StoreError { kind: Refused, .. }) if query.scope == Scope::Either => {}
+                Ok(()) | Err(StoreError { kind: Refused, .. })
+                    if matches!(query.scope, Scope::Either | Scope::Names) => {}
                 Ok(()) if query.scope.has_keys_in_use() => {}
                 result => return result,
             }

@@ -28,9 +28,9 @@ pub(super) fn select(
     }
 
     let names: Vec<_> = patterns.given().iter().filter_map(|pattern| glob::literal(pattern)).collect();
-    let named: Vec<_> = names.iter().map(|name| parse(client, name)).collect::<Result<_, _>>()?;
-    warn_of_unknown(client, &names, &named);
-    keys.extend(named);
+    let literal: Vec<_> = names.iter().map(|name| parse(client, name)).collect::<Result<_, _>>()?;
+    warn_of_unknown(client, &names, &literal);
+    keys.extend(literal);
     Ok(keys)
 }
 

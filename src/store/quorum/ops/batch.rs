@@ -33,7 +33,7 @@ impl Batches for Quorum {
         };
         let votes = Arc::new(batch.iter().map(vote).collect::<Vec<_>>());
         let send = move |store: &mut dyn Backend, deadline| match store.voter() {
-            Some(voter) => voter.vote_on_all(&votes, deadline),
+            Some(server) => server.vote_on_all(&votes, deadline),
             None => Err(StoreError::no_voter(&store.name())),
         };
         let servers = self.pool()?.query_all(deadline, send)?;

@@ -108,7 +108,7 @@ impl<'a> Search<'a> {
         match (self.wanted, &self.sought[..]) {
             (Scope::InUse, _) => sides("token"),
             (Scope::Logged, _) => sides("log"),
-            (Scope::Jobs | Scope::Either, _) => sides("[tl]o"),
+            (Scope::Jobs | Scope::Either | Scope::Names, _) => sides("[tl]o"),
             (Scope::Recorded, _) => sides("[lob]"),
             (Scope::RecordedOrInUse, _) => sides("[lobt]"),
             (Scope::InUseOrOther, [only]) => glob::coarse(only.pattern),
@@ -160,6 +160,13 @@ impl<'a> Search<'a> {
             candidates.extend(self.keys_with(&LOG_KEYS, names));
         }
         self.uninspected.extend(candidates.into_iter().filter(|key| self.candidates.insert(key.clone())));
+        if self.wanted == Scope::Names {
+            // Most of these keys turn out to have a log, and then need no request.
+            if !is_last {
+                return Ok(true);
+            }
+            self.uninspected.retain(|key| !self.reported.contains(key));
+        }
         let waiting = if is_last { 0 } else { self.uninspected.len() % bulk::MOST_KEYS };
         let rest = self.uninspected.split_off(self.uninspected.len() - waiting);
         for keys in mem::replace(&mut self.uninspected, rest).chunks(bulk::MOST_KEYS) {
