@@ -44,24 +44,16 @@ impl KeptClaims {
         let to_list =
             |id: &ClaimId| Some((*id, key_in_store(context, *id)?)).filter(|(_, key)| !context.run.keys.contains(key));
 
-        // Look no further out than the list can reach, since each run around this one takes reads of /proc.
-        let mut used = HashSet::new();
-        if around.iter().any(|id| to_list(id).is_some()) {
-            for ids in of_awaiting_runs(context) {
-                used.extend(ids.into_iter().filter(|id| seen.contains(id) && to_list(id).is_some()));
-                if used.len() >= MOST_LISTED {
-                    break;
-                }
-            }
-        }
+        // Look at no more runs than the list has places, since each takes reads of /proc.
+        let has_any = around.iter().any(|id| to_list(id).is_some());
+        let used: Vec<_> =
+            if has_any { of_awaiting_runs(context).take(MOST_LISTED).flatten().collect() } else { Vec::new() };
 
         let (awaiting, possible): (Vec<_>, Vec<_>) = around.into_iter().partition(|id| used.contains(id));
         let listed = |ids: Vec<ClaimId>, most| ClaimList(ids.iter().filter_map(to_list).take(most).collect());
-        Self {
-            own: context.members.references(),
-            awaiting: listed(awaiting, MOST_LISTED),
-            possible: listed(possible, MOST_LISTED.saturating_sub(used.len())),
-        }
+        let awaiting = listed(awaiting, MOST_LISTED);
+        let possible = listed(possible, MOST_LISTED - awaiting.0.len());
+        Self { own: context.members.references(), awaiting, possible }
     }
 
     /// Adds to the `metadata` of `member` the claims that stay held while that claim waits.

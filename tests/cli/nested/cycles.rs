@@ -63,6 +63,11 @@ fn of_two_runs_that_nest_in_opposite_orders_one_exits_64() {
     opposite_orders(RUN, THEN_RUN);
 }
 
+#[test]
+fn a_run_with_many_keys_in_between_hides_no_deadlock() {
+    opposite_orders(RUN, &format!(r#""$R" run -q --ttl 6s $(seq -f "-k$1%g" 8) -- {THEN_RUN}"#));
+}
+
 /// Asserts that the script with `keys` `b` and `a` names a possible cycle once and keeps waiting, and that `inspect`
 /// shows the cycle. `end` ends the cycle.
 fn assert_only_named(first: (&str, &str), second: (&str, &str), end: impl FnOnce(&Fixture)) {
