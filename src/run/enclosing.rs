@@ -21,7 +21,7 @@ use crate::lock::claim_file::{ClaimFile, ClaimInfo};
 use crate::lock::inherited::{self, ClaimList};
 use crate::lock::turns::{Turn, Turns};
 use crate::report::Deadlock;
-use crate::timing;
+use crate::{sys, timing};
 
 /// An enclosing claim that this run intends to adopt. A lock on the claim's local file keeps it from being released.
 pub(super) struct OuterClaim {
@@ -119,6 +119,14 @@ impl Enclosing {
 
     fn runs(&self) -> &[Pid] {
         self.runs.get_or_init(inherited::enclosing_runs)
+    }
+
+    /// Makes the runs around this one check their background work now, since they may no longer have to wait for it.
+    pub(super) fn wake_runs(&self) {
+        for run in self.runs() {
+            // A run of another user finds out at its next check.
+            let _ = sys::kill(*run, libc::SIGCHLD);
+        }
     }
 
     /// Prepares to adopt the innermost inherited claim on `key`, by locking its local file against a release. Prefers a

@@ -213,6 +213,9 @@ pub(super) fn create_members(
     context.options = registry::check_options(configured.store.as_ref(), run.claim_options())?;
 
     context.as_rival = if run.reenter { None } else { Register::Rivals.enter(&run.keys) };
+    if context.as_rival.is_some() {
+        context.enclosing.wake_runs();
+    }
     let mut keep = Vec::new();
     let mut stores = Vec::new();
     let mut local_keys = Vec::new();

@@ -179,6 +179,10 @@ impl Supervisor {
             _ => self.tick(now),
         }
         self.handle(input, now);
+        // A stop ends the long pauses of the wait for background work.
+        if let (Stage::Draining { count_at }, Some(_)) = (&mut self.stage, self.stopping) {
+            *count_at = (*count_at).min(now + COUNT_EVERY);
+        }
         mem::take(&mut self.actions)
     }
 

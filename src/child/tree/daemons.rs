@@ -193,11 +193,12 @@ impl Census {
         (0..self.roles.len()).filter(move |at| is_wanted(self.roles[*at]))
     }
 
-    /// Returns the first of the `candidates`. A subshell has its script's name, so its child says more.
+    /// Returns the first of the `candidates`. The child of a subshell or of an idle process says more.
     fn named(&self, mut candidates: impl Iterator<Item = usize>) -> Option<BackgroundProcess> {
         let mut named = candidates.next()?;
         for at in candidates {
-            if self.relations[named].is_subshell && self.relations[at].parent == Some(named) {
+            let is_only_parent = self.relations[named].is_subshell || self.signs[named] == Role::Idle;
+            if is_only_parent && self.relations[at].parent == Some(named) {
                 named = at;
             }
         }

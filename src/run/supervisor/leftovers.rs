@@ -204,6 +204,17 @@ mod tests {
     }
 
     #[test]
+    fn rare_checks_do_not_delay_the_end_of_a_stop() {
+        for stop in [signal(libc::SIGTERM), Input::Lost(Loss::Revoked), Input::Tick] {
+            let mut run = left(Leftovers::Await, 0);
+            checks_until(&mut run, 60_000);
+            run.policy.max_runtime = (stop == Input::Tick).then_some(Duration::from_secs(1));
+            assert!(run.next(stop, at(60_000)).contains(&Action::SignalTree(libc::SIGTERM)));
+            assert_eq!(run.next(Input::Tick, at(60_010)), [Action::CountSurvivors]);
+        }
+    }
+
+    #[test]
     fn rare_checks_do_not_delay_the_stop_after_a_failure() {
         let mut run = left(Leftovers::Await, 1);
         checks_until(&mut run, 30_999);

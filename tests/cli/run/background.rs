@@ -74,6 +74,19 @@ fn work_is_awaited_however_it_was_started() {
 }
 
 #[test]
+fn work_below_a_shell_that_has_become_idle_is_awaited() {
+    for idle in ["sleep 600", "tail --follow=name work"] {
+        let fixture = with_work();
+        let run = start(&fixture, &["-q"], &format!("(perl work & exec {idle}) > /dev/null 2>&1 &"));
+        let next = next_run(&fixture);
+        await_named(&fixture);
+        fixture.write("end", "");
+        next.done().is(0, "alone\n");
+        run.done().is(0, "");
+    }
+}
+
+#[test]
 fn an_ignored_hup_shows_nothing_if_the_command_started_that_way() {
     for line in ["nohup \"$R\" run -k job -c 'perl work &'", "\"$R\" run -k job -- nohup sh -c 'perl work &'"] {
         let fixture = with_work();
@@ -248,6 +261,15 @@ fn pid_1_says_that_a_daemon_dies() {
     let fixture = with_work();
     let run = fixture.run("job", &["-c", &format!("nohup perl work & {BEGUN}")]);
     run.under(&["unshare", "--pid", "--fork", "--mount-proc"]).done().assert_message(0, &["dies with this container"]);
+}
+
+#[test]
+fn a_run_that_queues_after_long_work_gets_the_key_within_a_short_wait() {
+    let fixture = Fixture::new();
+    // The work ends soon after a check, and the next is 5 s later.
+    let line = "(sleep 10.5; exec \"$R\" run -qk job --no-reenter -w 3s -c 'echo yes > next') &";
+    fixture.run("job", &["-q", "-c", line]).env("R", kit::binary()).done().is(0, "");
+    fixture.written("next");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Role {
     Work,
-    /// An orphaned `sleep`.
+    /// An orphaned `sleep`, or a `tail -f` that has children.
     Idle,
     /// The relay of a nested run's `--keep-stderr`. It says nothing about its parent.
     Relay,
@@ -62,9 +62,17 @@ pub(super) fn roles(all: &[Relations], signs: Vec<Role>) -> Vec<Role> {
             }
         }
         if roles == before {
-            return roles;
+            break;
         }
     }
+
+    // Work below an idle process still counts, as in `(dump & exec sleep 60) &`. Sparing the parent would hide it.
+    for (at, least_child) in least_of_children(all, &roles).into_iter().enumerate() {
+        if roles[at] == Role::Idle && least_child == Some(Role::Work) {
+            roles[at] = Role::Work;
+        }
+    }
+    roles
 }
 
 fn raise(all: &[Relations], roles: &mut [Role], at: usize, role: Role) {
@@ -184,14 +192,16 @@ mod tests {
         /// A stop leaves out a daemon with all its descendants, so no work may hide below one.
         #[test]
         fn no_work_has_a_daemon_as_its_parent(
-            drawn in prop::collection::vec((0..8usize, any::<[bool; 2]>(), 0..6u8, 0..3u8, 0..6usize), 0..8),
+            drawn in prop::collection::vec((0..8usize, any::<[bool; 2]>(), 0..6u8, 0..3u8, 0..7usize), 0..8),
         ) {
             let mut all = Vec::new();
             let mut signs = Vec::new();
             for (at, (parent, [is_subshell, is_waiting], input, output, sign)) in drawn.into_iter().enumerate() {
                 let pipes = piped((parent < at).then_some(parent), Some(&input.to_string()), &output.to_string());
                 all.push(Relations { is_subshell, is_waiting, ..pipes });
-                signs.push(*[Daemon, Detached, Starting].get(sign).unwrap_or(&Work));
+                let sign = *[Daemon, Detached, Starting, Idle].get(sign).unwrap_or(&Work);
+                // Only an orphan is idle.
+                signs.push(if sign == Idle && parent < at { Work } else { sign });
             }
             let has_daemon = signs.iter().any(|sign| *sign != Work);
             let roles = roles(&all, signs);

@@ -85,7 +85,10 @@ impl CommandStart {
 
         let is_orphan = parent.is_none();
         let has_left_session = self.has_left_session(stat, sessions);
-        let is_daemon = is_orphan && (has_left_session || follows_file(stat))
+        // A shell that has become `tail -f` by an exec may have started work before.
+        let is_follower = is_orphan && follows_file(stat);
+        let is_daemon = is_orphan && has_left_session
+            || is_follower && !proc::has_live_child(stat.pid, None)
             || self.rivals.contains(&stat.pid)
             || !self.ignores_hup && Dispositions::of(stat.pid).ignores(libc::SIGHUP)
             || self.hides_from_jenkins(stat.pid);
@@ -96,7 +99,7 @@ impl CommandStart {
             Role::Detached
         } else if listens {
             Role::Starting
-        } else if is_orphan && stat.comm == "sleep" {
+        } else if is_follower || is_orphan && stat.comm == "sleep" {
             Role::Idle
         } else {
             Role::Work
