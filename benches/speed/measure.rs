@@ -94,7 +94,9 @@ pub(crate) fn hand_overs(setup: &Setup, waiters: usize, percent: usize) -> Sampl
 
 /// The median time between two lines of `starts`, which are in nanoseconds.
 fn median_gap_ms(starts: &Path) -> Option<f64> {
-    let times: Vec<i64> = fs::read_to_string(starts).unwrap().lines().map(|line| line.parse().unwrap()).collect();
+    let text = fs::read_to_string(starts).unwrap();
+    // Some wrappers print a line of their own, such as the empty reply of redis-cli.
+    let times: Vec<i64> = text.lines().filter_map(|line| line.parse().ok()).collect();
     let gaps: Vec<_> = times.windows(2).map(|pair| (pair[1] - pair[0]) as f64 / 1e6).collect();
     (!gaps.is_empty()).then(|| median(gaps))
 }
