@@ -4,6 +4,9 @@
 //! around them. So no run waits for an ancestor. A run also keeps the turns of its ancestors, which therefore last
 //! until their last descendant is dead.
 //!
+//! The kernel goes through all facts for each, so a run states only its nearest ancestors. The exclusive turns that
+//! begin at the claim form a single *chain*, and for the rest of those it is enough to state how deep it goes.
+//!
 //! All of this stands on the `board`. Siblings follow the locking rule, in the order of `place`. `store` lets a
 //! claimant ask for a turn as for any other claim. `note` only describes a run.
 
@@ -29,6 +32,9 @@ use crate::clock::{BootInstant, ms};
 /// The number that stands for the adopted claim. A turn's number is the bits in which its id differs from the claim's.
 const CLAIM: u32 = 0;
 
+/// How many of its ancestors in the chain a run states in full, so that messages can name them after their end.
+pub(crate) const NEAREST_TURNS: usize = 4;
+
 /// The unit of [`Fact::Since`].
 const TICK_MS: u64 = 100;
 
@@ -44,6 +50,20 @@ pub(crate) struct Turn {
     pub(crate) passed_on: Limit,
     /// The run's slot among its siblings, once it has one.
     pub(crate) slot: Option<u32>,
+    /// How many turns are around this one, if all of them are exclusive.
+    pub(crate) above: Option<u32>,
+}
+
+impl Turn {
+    /// The turn `id` inside `parent`, or else directly under `claim`.
+    pub(crate) fn new(id: ClaimId, claim: ClaimId, parent: Option<&Self>, (limit, passed_on): (Limit, Limit)) -> Self {
+        let above = match parent {
+            None => Some(0),
+            Some(parent) if parent.limit == Limit::EXCLUSIVE => parent.above.map(|above| above + 1),
+            Some(_) => None,
+        };
+        Self { id, parent: parent.map_or(claim, |parent| parent.id), limit, passed_on, slot: None, above }
+    }
 }
 
 /// One process's access to the turns under a claim. It does not see what this process has put on the board itself.
@@ -77,16 +97,21 @@ impl Turns {
         u32::try_from(self.claim.bits() ^ id.bits()).ok().filter(|number| *number <= GREATEST_VALUE)
     }
 
+    /// Whether `id` can be that of a turn under this claim.
+    pub(crate) fn may_have(&self, id: ClaimId) -> bool {
+        self.number_of(id).is_some_and(|number| number != CLAIM)
+    }
+
     /// Reads the turn with this number, if a run has it.
     fn read(&self, number: u32) -> io::Result<Option<Turn>> {
         let value = |fact| self.board.value(number, fact);
-        let slot = value(Fact::Slot)?;
+        let (slot, above) = (value(Fact::Slot)?, value(Fact::Above)?);
         let [limit, passed_on] =
             [value(Fact::Limit)?, value(Fact::PassedOn)?].map(|limit| limit.map_or(Limit::EXCLUSIVE, Limit::from));
         // Read the parent last: if it still stands, no other fact was missing because the turn has ended.
         let Some(parent) = value(Fact::Parent)? else { return Ok(None) };
         let [id, parent] = [number, parent].map(|number| self.id_of(number));
-        Ok(Some(Turn { id, parent, limit, passed_on, slot }))
+        Ok(Some(Turn { id, parent, limit, passed_on, slot, above }))
     }
 
     /// Puts a turn on the board. Its siblings see it last, so they never read a part of it.
@@ -99,41 +124,50 @@ impl Turns {
                 self.board.put(number, fact, limit.into())?;
             }
         }
+        if let Some(above) = turn.above {
+            self.board.put(number, Fact::Above, above)?;
+            let depth = above + u32::from(turn.limit == Limit::EXCLUSIVE);
+            self.board.put(CLAIM, Fact::Chain, GREATEST_VALUE - depth)?;
+        }
         self.board.put(number, Fact::Parent, parent)?;
         self.board.put(parent, Fact::Child, number)
     }
 
-    /// Returns the innermost of `ids` that is a turn which a run has, and then its ancestors.
-    pub(crate) fn lineage(&self, ids: &[ClaimId]) -> io::Result<Vec<Turn>> {
-        let mut longest: Vec<Turn> = Vec::new();
-        for id in ids {
-            // An ancestor's lineage is shorter.
-            if longest.iter().any(|turn| turn.id == *id) {
-                continue;
-            }
-            let mut lineage = Vec::new();
-            let mut seen = HashSet::from([CLAIM]);
-            let mut next = self.number_of(*id);
-            while let Some(number) = next.filter(|number| !seen.contains(number)) {
-                seen.insert(number);
-                let turn = self.read(number)?;
-                next = turn.and_then(|turn| self.number_of(turn.parent));
-                lineage.extend(turn);
-            }
-            if lineage.len() > longest.len() {
-                longest = lineage;
+    /// Returns the innermost turn that a run has among `lists`, and then the ancestors to state. Each list has its
+    /// innermost turn first.
+    pub(crate) fn lineage(&self, lists: &[Vec<ClaimId>]) -> io::Result<Vec<Turn>> {
+        let depth = |lineage: &[Turn]| lineage.len() + lineage.last().and_then(|turn| turn.above).unwrap_or(0) as usize;
+        let mut deepest = Vec::new();
+        for ids in lists {
+            let mut lineages = ids.iter().map(|id| self.lineage_of(*id));
+            let lineage = lineages.find(|it| !it.as_ref().is_ok_and(Vec::is_empty)).transpose()?.unwrap_or_default();
+            if depth(&lineage) > depth(&deepest) {
+                deepest = lineage;
             }
         }
-        Ok(longest)
+        Ok(deepest)
+    }
+
+    fn lineage_of(&self, id: ClaimId) -> io::Result<Vec<Turn>> {
+        let mut lineage = Vec::new();
+        let mut seen = HashSet::from([CLAIM]);
+        let mut next = self.number_of(id);
+        while let Some(number) = next.filter(|number| seen.insert(*number)) {
+            let Some(turn) = self.read(number)? else { break };
+            lineage.push(turn);
+            let is_enough = lineage.len() >= NEAREST_TURNS && turn.above.is_some();
+            next = self.number_of(turn.parent).filter(|_| !is_enough);
+        }
+        Ok(lineage)
     }
 
     /// Returns [`Self::lineage`], and keeps those turns from passing on while this run lives.
-    pub(crate) fn join(&self, ids: &[ClaimId], deadline: BootInstant) -> io::Result<Vec<Turn>> {
-        if ids.iter().all(|id| self.number_of(*id).is_none_or(|number| number == CLAIM)) {
+    pub(crate) fn join(&self, lists: &[Vec<ClaimId>], deadline: BootInstant) -> io::Result<Vec<Turn>> {
+        if !lists.iter().flatten().any(|id| self.may_have(*id)) {
             return Ok(Vec::new());
         }
         self.board.alone(deadline, || {
-            let lineage = self.lineage(ids)?;
+            let lineage = self.lineage(lists)?;
             lineage.iter().try_for_each(|turn| self.keep(turn))?;
             Ok(lineage)
         })
@@ -152,6 +186,12 @@ impl Turns {
 
     /// Whether the turns of the siblings leave room for `wanted`.
     fn has_room(&self, wanted: &Turn) -> io::Result<bool> {
+        // If the chain goes deeper than the parent, a sibling has an exclusive turn.
+        if let Some(above) = wanted.above
+            && self.board.values(CLAIM, Fact::Chain, GREATEST_VALUE - above - 1).next().transpose()?.is_some()
+        {
+            return Ok(false);
+        }
         let mut strictest = wanted.limit;
         for (count, sibling) in (2..).zip(self.children_of(wanted.parent)) {
             strictest = strictest.stricter(sibling?.limit);

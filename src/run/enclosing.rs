@@ -19,7 +19,7 @@ use crate::job::once::job::StoredId;
 use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ClaimInfo};
 use crate::lock::inherited::{self, ClaimList};
-use crate::lock::turns::{Turn, Turns};
+use crate::lock::turns::{NEAREST_TURNS, Turn, Turns};
 use crate::report::Deadlock;
 use crate::{sys, timing};
 
@@ -30,7 +30,7 @@ pub(super) struct OuterClaim {
     pub(super) claim_file: ClaimFile,
     /// The turns under the claim, unless its adopters need none.
     pub(super) turns: Option<Arc<Turns>>,
-    /// The turns of the runs in between that have adopted the claim too, innermost first.
+    /// The nearest turns of the runs in between that have adopted the claim too, innermost first.
     pub(super) ancestors: Vec<Turn>,
     /// The note of the innermost of those, if this run has no turn of its own. Other processes see that it is open.
     pub(super) shared_note: Option<ClaimFile>,
@@ -142,13 +142,15 @@ impl Enclosing {
         entered.into_iter().min_by_key(|outer| outer.info.store != store)
     }
 
-    /// Returns ids among which are those of the turns on `key` that enclose this run. Scripts often pass on
+    /// Returns lists of the `turns` on `key` that may enclose this run, each innermost first. Scripts often pass on
     /// `RLOCK_CLAIM` alone, and a container hides the processes around it, so the processes and `RLOCK_TURN` count.
-    pub(super) fn turn_ids(&self, key: &Key) -> Vec<ClaimId> {
+    pub(super) fn turn_ids(key: &Key, turns: &Turns) -> Vec<Vec<ClaimId>> {
+        let used_by = |pid| ClaimFile::all_used_by(pid).filter(|id| turns.may_have(*id));
+        let of_runs = inherited::runs_among(inherited::ancestors()).flat_map(used_by).take(NEAREST_TURNS).collect();
         let is_own_scripts = |hold: &Pid| Mark::served_by(*hold).is_some_and(Mark::is_in_lineage);
         let holds = Register::Holds.of(slice::from_ref(key)).into_iter().filter(is_own_scripts);
-        let used = self.runs().iter().copied().chain(holds).flat_map(ClaimFile::all_used_by);
-        used.chain(inherited::turns().into_iter().rev()).collect()
+        let listed = inherited::turns().into_iter().rev().collect();
+        [of_runs].into_iter().chain(holds.map(|hold| used_by(hold).collect())).chain([listed]).collect()
     }
 
     /// Returns the inherited claims to pass on to the command, without the released ones. A released claim stays in a

@@ -12,7 +12,7 @@ use nix::sys::signal::{SigSet, Signal};
 use super::after_kill::RunClaims;
 use super::command::SupervisedCommand;
 use super::context::RunContext;
-use super::enclosing::OuterClaim;
+use super::enclosing::{Enclosing, OuterClaim};
 use super::event_loop::Resources;
 use super::kept::KeptClaims;
 use super::kept_stderr::KeptStderr;
@@ -272,7 +272,7 @@ fn add_turn(context: &mut RunContext<'_>, key: &Key, outer: &mut OuterClaim) -> 
     }
     let turns = Arc::new(Turns::under(outer.id, &outer.claim_file).with_context(no_descriptor)?);
     let deadline = BootInstant::now() + context.settings.store.timeout;
-    outer.ancestors = turns.join(&context.enclosing.turn_ids(key), deadline).map_err(|error| {
+    outer.ancestors = turns.join(&Enclosing::turn_ids(key, &turns), deadline).map_err(|error| {
         ExitKind::Unavailable.error(format!("{}: cannot take a turn: {error}; not run", ticked(key.as_str())))
     })?;
     outer.turns = Some(Arc::clone(&turns));

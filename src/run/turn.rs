@@ -9,9 +9,7 @@ use crate::lock::turns::{Turn, Turns};
 
 /// The turn `id` of a run that adopts `outer` with `limit`. `None` if the run needs none, or will be refused.
 pub(super) fn wanted(id: ClaimId, outer: &OuterClaim, limit: Limit) -> Option<Turn> {
-    let (limit, passed_on) = limits(outer.limit(), limit)?;
-    let parent = outer.ancestors.first().map_or(outer.id, |parent| parent.id);
-    Some(Turn { id, parent, limit, passed_on, slot: None })
+    Some(Turn::new(id, outer.id, outer.ancestors.first(), limits(outer.limit(), limit)?))
 }
 
 /// The limit of a turn and the limit that it passes on, for a run that wants `wanted` inside a lock with `held`.
@@ -29,7 +27,7 @@ fn limits(held: Limit, wanted: Limit) -> Option<(Limit, Limit)> {
 /// The kind of lock that the rlock `pid` has under the claim `id`, whose file is `adopted`, if it has or shares a turn.
 pub(super) fn limit_of(pid: Pid, id: ClaimId, adopted: &ClaimFile) -> Option<Limit> {
     let used: Vec<_> = ClaimFile::all_used_by(pid).collect();
-    Some(Turns::under(id, adopted).ok()?.lineage(&used).ok()?.first()?.passed_on)
+    Some(Turns::under(id, adopted).ok()?.lineage(&[used]).ok()?.first()?.passed_on)
 }
 
 #[cfg(test)]

@@ -42,6 +42,9 @@ pub(super) enum Fact {
     Slot = 8,
     /// When the run began to wait or to run.
     Since = 9,
+    Above = 10,
+    /// Of the claim: a depth that the chain of exclusive turns reaches, counted down from [`GREATEST_VALUE`].
+    Chain = 11,
 }
 
 /// A claim file and its folder, if that can be opened.

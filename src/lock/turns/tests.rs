@@ -24,9 +24,9 @@ impl Adopted {
     /// A run with the turn `number`, if there is room.
     fn take(&self, number: u32, parent: ClaimId, limit: u32) -> Option<(Turns, Turn)> {
         let turns = self.adopter();
-        turns.join(&[parent], soon()).unwrap();
+        let ancestors = turns.join(&[vec![parent]], soon()).unwrap();
         let limit = Limit::of(limit);
-        let wanted = Turn { id: turns.new_id(number), parent, limit, passed_on: limit, slot: None };
+        let wanted = Turn::new(turns.new_id(number), self.0, ancestors.first(), (limit, limit));
         let turn = turns.take(&wanted, true, soon()).unwrap()?;
         Some((turns, turn))
     }
@@ -59,7 +59,7 @@ fn a_turn_lasts_as_long_as_the_turns_inside_it() {
     let outer = claim.take(1, claim.0, 1).unwrap();
     let middle = claim.take(2, outer.1.id, 1).unwrap();
     let inner = claim.take(3, middle.1.id, 1).unwrap();
-    let ids = [outer.1.id, inner.1.id, claim.0, ClaimId::from_bits(7)];
+    let ids = [vec![outer.1.id], vec![ClaimId::from_bits(7), inner.1.id], vec![claim.0]];
     assert_eq!(claim.adopter().lineage(&ids).unwrap().len(), 3);
     assert_eq!(claim.adopter().holders().len(), 3);
     outer.0.leave();
@@ -67,6 +67,29 @@ fn a_turn_lasts_as_long_as_the_turns_inside_it() {
     assert!(claim.take(4, claim.0, 1).is_none());
     inner.0.leave();
     assert!(claim.take(4, claim.0, 1).is_some());
+}
+
+#[test]
+fn every_turn_lasts_as_long_as_a_turn_far_inside_it() {
+    // The chain ends at the turn with the limit 2.
+    for limits in [[1; 12], [1, 1, 1, 1, 1, 2, 1, 1, 1, 1, 1, 1]] {
+        for ended in 0..limits.len() - 1 {
+            let claim = Adopted::new();
+            let mut runs: Vec<(Turns, Turn)> = Vec::new();
+            for (number, limit) in (1..).zip(limits) {
+                runs.push(claim.take(number, runs.last().map_or(claim.0, |run| run.1.id), limit).unwrap());
+            }
+            let (innermost, between) = runs[ended..].split_last().unwrap();
+            for (turns, _) in between {
+                turns.leave();
+            }
+
+            let sibling = |limit| claim.take(100, runs[ended].1.parent, limit).is_some();
+            assert_eq!([sibling(1), sibling(0)], [false, limits[ended] == 2], "{limits:?} {ended}");
+            innermost.0.leave();
+            assert!(sibling(1), "{limits:?} {ended}");
+        }
+    }
 }
 
 #[test]

@@ -16,6 +16,7 @@ use crate::lock::turns::{TurnStore, Turns};
 use crate::report::dry_run::{Forecast, Hindrance};
 use crate::report::{BusyIn, Deadlock, Notice, RunNotice, ticked};
 use crate::run::context::RunContext;
+use crate::run::enclosing::Enclosing;
 use crate::run::members::StoreLevel;
 use crate::run::{setup, turn};
 use crate::store::KeyStatus;
@@ -66,7 +67,7 @@ impl Rehearsal<'_> {
 
     /// Plays the wait among the other runs that have adopted the same claim, if there is one.
     fn take_turn(&mut self, id: MemberId) -> Passage {
-        let RunContext { run, members, enclosing, .. } = &mut self.context;
+        let RunContext { run, members, .. } = &mut self.context;
         let member = &mut members[id];
         let Some(outer) = member.outer.as_mut().filter(|outer| outer.info.limit != Limit::SHARED) else {
             return Ok(());
@@ -75,7 +76,7 @@ impl Rehearsal<'_> {
             |error| ExitKind::Os.error(format!("{}: cannot read the turns: {error}", ticked(member.key.as_str())));
 
         let turns = Turns::under(outer.id, &outer.claim_file).map_err(failed)?;
-        outer.ancestors = turns.lineage(&enclosing.turn_ids(&member.key)).map_err(failed)?;
+        outer.ancestors = turns.lineage(&Enclosing::turn_ids(&member.key, &turns)).map_err(failed)?;
         let Some(turn) = turn::wanted(turns.new_id(0), outer, run.limit) else { return Ok(()) };
         let mut store = TurnStore::new(Arc::new(turns), turn, setup::new_cancel()?);
         match store.foresee(run.next).map_err(failed)? {

@@ -70,7 +70,7 @@ fn calls_at_depth(depth: usize, suffix: &str) -> usize {
 #[test]
 #[ignore = "needs strace"]
 fn each_run_around_a_nested_run_adds_only_a_few_calls() {
-    for (suffix, most) in [("$level", 10), ("", 50)] {
+    for (suffix, most) in [("$level", 10), ("", 5)] {
         let [shallow, deep] = [10, 30].map(|depth| calls_at_depth(depth, suffix));
         assert!(deep < shallow + 20 * most, "job{suffix}: {shallow} and {deep}");
     }
