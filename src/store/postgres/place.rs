@@ -1,7 +1,7 @@
 //! Decides how long a waiter far back rests without a connection. No clock, no I/O.
 //!
 //! Each of its refreshes is a login, which costs the server about as much as a hand-over. So rests grow with the queue,
-//! until all waiters together log in some 55 times a second. The queue waits for a waiter that rests
+//! until all waiters together log in some 45 times a second. The queue waits for a waiter that rests
 //! (see [`absence`](super::absence)), so the waiters return one after another, in their order.
 
 #[cfg(test)]
@@ -20,9 +20,9 @@ const NEAR: usize = 8;
 const PER_POSITION: Duration = Duration::from_millis(20);
 /// From this length of the queue to [`LARGE_CROWD`], what a position adds to a rest grows with the length.
 const CROWD: u32 = 100;
-/// At this length, a position leaves two cores the time for a hand-over and two logins. Beyond it, the part of a rest
-/// that all waiters share grows instead.
-const LARGE_CROWD: u32 = 160;
+/// At this length, a position adds more than two cores need for a hand-over and its logins. Waiters that return faster
+/// than they are served must log in again, which slows the hand-overs further.
+const LARGE_CROWD: u32 = 250;
 /// The longest time between the refreshes of a waiter that stays connected. It leaves 4 s before its place expires.
 const LONGEST_REFRESH: Duration = Duration::from_secs(6);
 /// In a stalled queue, a waiter's poll interval is its position times the length of the stall, divided by this. It
@@ -57,9 +57,10 @@ impl Place {
         let pace = before.and_then(|it| now.since(it.seen_at).checked_div(count(it.position.saturating_sub(position))));
         let paces = [pace, before.and_then(|before| before.paces[0])];
         let took = now.since(sent);
-        // Relieve a server that cannot keep up: two slow refreshes in a row lengthen the rest, at most to twice.
-        let delay = before.map_or(Duration::ZERO, |before| before.took.min(took).min(timing::REFRESH));
-        let rest = offline_rest(lineup, now_ms, paces, 1.0 + delay.div_duration_f64(timing::REFRESH));
+        // A hand-over takes about half as long as a refresh with its login. One slow refresh may be chance, but after two
+        // the longer rests relieve a server that cannot keep up.
+        let hand_over = before.map_or(Duration::ZERO, |before| before.took.min(took).min(timing::REFRESH) / 2);
+        let rest = offline_rest(lineup, now_ms, paces, hand_over);
         Self { position, since, paces, took, seen_at: now, rest }
     }
 
@@ -78,18 +79,18 @@ fn count(positions: usize) -> u32 {
 
 /// Returns how long a waiter without a connection rests. Waiters whose places have expired do not count.
 ///
-/// In a queue that stands still, that depends on the position, the queue's length and the factor `relief`. While the
+/// In a queue that stands still, that depends on the position, the queue's length and a slow `hand_over`. While the
 /// queue moves, the rest ends at the waiter's earliest turn, which follows from when the waiters ahead return. Once two
 /// `paces` show that the queue is slower, it ends halfway to the front. One proves nothing, as it may include a stall.
-fn offline_rest(lineup: &Lineup, now_ms: u64, paces: [Option<Duration>; 2], relief: f64) -> Duration {
+fn offline_rest(lineup: &Lineup, now_ms: u64, paces: [Option<Duration>; 2], hand_over: Duration) -> Duration {
     let is_live = |until_ms: &&u64| **until_ms > now_ms;
     let length = count(lineup.until_ms.iter().filter(is_live).count());
     let ahead = || lineup.until_ms.iter().take(lineup.position.saturating_sub(1)).filter(is_live);
     let position = count(ahead().count() + 1);
 
-    let step = PER_POSITION * length.clamp(CROWD, LARGE_CROWD) / CROWD;
-    let shared = timing::REFRESH.max(timing::REFRESH * length / LARGE_CROWD);
-    let longest = (shared + step * position).mul_f64(relief).min(LONGEST_ABSENCE);
+    let step = (PER_POSITION * length.clamp(CROWD, LARGE_CROWD) / CROWD).max(hand_over);
+    let shared = timing::REFRESH.max(timing::REFRESH * 2 * length / LARGE_CROWD);
+    let longest = (shared + step * position).min(LONGEST_ABSENCE);
 
     let turn = ahead().fold(step, |turn, until_ms| turn.max(absence::left(*until_ms, now_ms)) + step);
     match paces {

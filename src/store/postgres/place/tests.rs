@@ -84,13 +84,14 @@ impl SimulatedQueue {
 fn the_rate_of_logins_levels_off_as_the_queue_grows() {
     for length in [100, 300, 1000, 2000] {
         let per_second = SimulatedQueue::of(length).pass(STANDSTILL_MS) * 1000 / STANDSTILL_MS;
-        assert!((40..=65).contains(&per_second), "{length} waiters log in {per_second} times a second");
+        assert!((30..=55).contains(&per_second), "{length} waiters log in {per_second} times a second");
     }
 }
 
 #[test]
 fn ten_times_the_waiters_drain_in_fifteen_times_the_time_with_a_few_logins_each() {
-    for hold_ms in [10, 25, 35] {
+    // With a password, a hand-over takes two cores about 40 ms.
+    for hold_ms in [40, 45] {
         let [(few_ms, _), (many_ms, logins)] = [100, 1000].map(|length| {
             let mut queue = SimulatedQueue::of(length);
             queue.pass(STANDSTILL_MS);
@@ -106,7 +107,7 @@ fn a_queue_of_longer_commands_is_not_held_up_and_logs_in_no_more_often() {
     queue.serve(20, 1000);
     let (took_ms, logins) = queue.serve(60, 1000);
     assert_eq!(took_ms, 60_000);
-    assert!(logins <= 60 * 65, "{logins}");
+    assert!(logins <= 60 * 55, "{logins}");
 }
 
 /// Returns the rest of the last waiter after refreshes that come a second apart, and find these `positions`.
@@ -129,7 +130,7 @@ fn a_waiter_that_does_not_advance_rests_by_its_position_and_the_length_of_the_qu
     for positions in [&[100][..], &[99, 100], &[200, 100, 100, 100]] {
         assert_eq!(rest_ms(positions), 3000, "{positions:?}");
     }
-    assert_eq!([9, 200, 1000, 100_000].map(|position| rest_ms(&[position])), [1180, 7650, 38_250, 50_000]);
+    assert_eq!([9, 200, 1000, 100_000].map(|position| rest_ms(&[position])), [1180, 9600, 50_000, 50_000]);
 }
 
 #[test]
@@ -143,17 +144,17 @@ fn a_waiter_that_advances_rests_until_its_earliest_turn_or_halfway_by_the_faster
 #[test]
 fn two_slow_refreshes_in_a_row_lengthen_a_rest() {
     let rests = [[900, 0], [0, 900], [500, 900], [3000, 3000]].map(|took_ms| slow_rest_ms(&[100, 100], &took_ms));
-    assert_eq!(rests, [3000, 3000, 4500, 6000]);
+    assert_eq!(rests, [3000, 3000, 26_000, 50_000]);
     assert_eq!(slow_rest_ms(&[1000, 1000], &[3000; 2]), ms(LONGEST_ABSENCE));
 }
 
 #[test]
 fn a_waiter_returns_after_those_ahead_and_does_not_count_the_dead() {
     let mut lineup = Lineup { position: 1050, until_ms: [vec![1; 1000], vec![HEARTBEAT_MS; 100]].concat() };
-    assert_eq!(offline_rest(&lineup, 1, [None; 2], 1.0), MS(2000));
+    assert_eq!(offline_rest(&lineup, 1, [None; 2], Duration::ZERO), MS(2000));
     lineup.until_ms[1039] += 1501;
     lineup.until_ms[1050] += 9000;
-    assert_eq!(offline_rest(&lineup, 1, [Some(MS(1)), None], 1.0), MS(1700));
+    assert_eq!(offline_rest(&lineup, 1, [Some(MS(1)), None], Duration::ZERO), MS(1700));
 }
 
 #[test]
