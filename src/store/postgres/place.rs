@@ -57,7 +57,7 @@ impl Place {
         let pace = before.and_then(|it| now.since(it.seen_at).checked_div(count(it.position.saturating_sub(position))));
         let paces = [pace, before.and_then(|before| before.paces[0])];
         let took = now.since(sent);
-        // A hand-over takes about half as long as a refresh with its login. One slow refresh may be chance, but after two
+        // A hand-over takes about half as long as a refresh with its login. One slow refresh may be chance. After two,
         // the longer rests relieve a server that cannot keep up.
         let hand_over = before.map_or(Duration::ZERO, |before| before.took.min(took).min(timing::REFRESH) / 2);
         let rest = offline_rest(lineup, now_ms, paces, hand_over);

@@ -91,7 +91,7 @@ fn the_rate_of_logins_levels_off_as_the_queue_grows() {
 #[test]
 fn ten_times_the_waiters_drain_in_fifteen_times_the_time_with_a_few_logins_each() {
     // With a password, a hand-over takes two cores about 40 ms.
-    for hold_ms in [40, 45] {
+    for hold_ms in [35, 40, 45] {
         let [(few_ms, _), (many_ms, logins)] = [100, 1000].map(|length| {
             let mut queue = SimulatedQueue::of(length);
             queue.pass(STANDSTILL_MS);
