@@ -170,7 +170,7 @@ impl<'a, 'b> KeySearch<'a, 'b> {
 
     /// Calls [`Self::read_logs`] for all keys that have a log, in sorted order.
     pub(super) fn logs(&mut self, newest: usize, each: impl FnMut(&Key, History)) -> anyhow::Result<()> {
-        let keys = Vec::from_iter(self.find(Scope::Logged, true, |_, _| ())?.into_keys());
+        let keys: Vec<_> = self.find(Scope::Logged, true, |_, _| ())?.into_keys().collect();
         self.read_logs(&keys, newest, each)
     }
 
