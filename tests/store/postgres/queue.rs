@@ -6,6 +6,7 @@ use std::thread;
 
 use kit::{Calls as _, Fate, Proxy, acquire_request, after, ample, id, key, postgres_url};
 use rlock::claim::{AcquireRequest, AcquireResult};
+use rlock::clock::BootInstant;
 use rlock::store::Backend;
 use rlock::timing::{HEARTBEAT, WINDOW};
 
@@ -140,9 +141,9 @@ fn the_last_of_a_thousand_waiters_logs_in_only_to_queue_to_ask_a_last_time_and_t
         Fate::Pass
     });
     let url = postgres_url(&[proxy.port()]);
-    let began = std::time::Instant::now();
+    let began = BootInstant::now();
     fixture.run("job", &["-q", "--wait=8s", "--store-timeout=4s", "true"]).env("RLOCK_URL", url).done().code(75);
-    assert!(began.elapsed().as_secs() < 30, "the wait has outlasted a rest");
+    assert!(BootInstant::now().since(began).as_secs() < 30, "the wait has outlasted a rest");
     // A stall of the machine may cost one more connection, which probes the server.
     assert!((3..=4).contains(&logins.load(Ordering::Relaxed)), "{logins:?}");
 }
