@@ -1,5 +1,6 @@
 //! The present build reads layout 1 with the checksums of both builds of 0.1.0, and writes only layout 2.
 
+use std::cell::Cell;
 use std::fs;
 use std::os::unix::fs::DirBuilderExt as _;
 
@@ -78,8 +79,11 @@ fn a_record_of_0_1_0_build_1_gets_layout_2_and_keeps_its_holder_and_token() {
         let waiters: Vec<_> = (1..=6).map(|position| fixture.waiter("kept", position, &options)).collect();
         assert_eq!((fixture.held("kept").id, fixture.held("kept").token), (holder.id, holder.token));
 
-        // Let the lease expire.
-        edit(&|json| renumbered(json, "origin_us", |us| us + 7_200_000_000));
+        // Let the lease expire, which is the first. A step of the clock would cost the waiters their places.
+        edit(&|json| {
+            let is_first = Cell::new(true);
+            renumbered(json, "until_ms", |ms| if is_first.take() { ms - 7_200_000 } else { ms })
+        });
         let tokens = waiters.into_iter().map(|waiter| waiter.done().code(0).stdout.trim().parse().unwrap());
         assert!([holder.token].into_iter().chain(tokens).is_sorted_by(|a, b| a < b));
         assert_format(&fixture, "kept", LAYOUT_2);

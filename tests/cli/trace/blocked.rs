@@ -17,9 +17,9 @@ fn start(mut command: Cmd, stderr: impl Into<Stdio>) -> Killed {
     Killed(command.0.stdout(Stdio::null()).stderr(stderr).spawn().unwrap())
 }
 
-/// Lets rlock start only two threads: one reads the time zone, and one talks to the store.
+/// Lets rlock start only one thread, which talks to the store.
 fn without_logger(command: Cmd) -> Cmd {
-    command.under(&["strace", "-qqq", "-o", "/dev/null", "-e", "inject=clone3:error=EAGAIN:when=3+"])
+    command.under(&["strace", "-qqq", "-o", "/dev/null", "-e", "inject=clone3:error=EAGAIN:when=2+"])
 }
 
 /// Runs the holder that `wrap` returns for three ttls with a full stderr, and then makes it lose its lease.
