@@ -4,8 +4,9 @@
 //! around them. So no run waits for an ancestor. A run also keeps the turns of its ancestors, which therefore last
 //! until their last descendant is dead.
 //!
-//! The kernel goes through all facts for each, so a run states only its nearest ancestors. The exclusive turns that
-//! begin at the claim form a single *chain*, and for the rest of those it is enough to state how deep it goes.
+//! Each fact on the board is a file lock, and the kernel compares a new lock with all others. So a run states few of
+//! them. The exclusive turns that begin at the claim form a single *chain*: of its ancestors there, a run states the
+//! nearest in full, and of the rest only their number.
 //!
 //! All of this stands on the `board`. Siblings follow the locking rule, in the order of `place`. `store` lets a
 //! claimant ask for a turn as for any other claim. `note` only describes a run.
@@ -33,6 +34,7 @@ use crate::clock::{BootInstant, ms};
 const CLAIM: u32 = 0;
 
 /// How many of its ancestors in the chain a run states in full, so that messages can name them after their end.
+/// It also limits how many turns a run looks up among its ancestor processes.
 pub(crate) const NEAREST_TURNS: usize = 4;
 
 /// The unit of [`Fact::Since`].
