@@ -78,7 +78,7 @@ macro_rules! files {
 }
 
 files! {
-    // docs/monitoring.md
+    // docs/reference/status.md
     states: "states.txt",
     deadlines: "deadlines.txt",
     manual_runs: "manual_runs.txt",
@@ -93,7 +93,7 @@ files! {
     freezes: "freezes.txt",
     alerts: "alerts.txt",
     log: "log.txt",
-    // docs/jobs/once.md
+    // docs/reference/once.md
     ids: "ids.txt",
     periods: "periods.txt",
     new_schedules: "new_schedules.txt",

@@ -32,12 +32,12 @@ const KILLED_SCHEDULER: &str = "REDISCLI_AUTH=$(cat /etc/rlock/password) redis-c
 /// The pages and headings whose blocks are not run here.
 const NOT_RUN: &[(&str, &[&str])] = &[
     // Run by tests/docs/fencing.rs.
-    ("docs/jobs/fencing.md", &["A host", "SQLite", "PostgreSQL", "etcd"]),
+    ("docs/reference/fencing.md", &["A host", "SQLite", "PostgreSQL", "etcd"]),
     // Run by tests/docs/remote.rs.
-    ("docs/jobs/fencing.md", &["ssh", "docker run", "docker exec", "psql", "sudo"]),
+    ("docs/reference/fencing.md", &["ssh", "docker run", "docker exec", "psql", "sudo"]),
     // Run or compared with the program by tests/cli.
     (
-        "docs/jobs/ci.md",
+        "docs/reference/ci.md",
         &[
             "GitHub Actions",
             "The action",
@@ -53,7 +53,7 @@ const NOT_RUN: &[(&str, &[&str])] = &[
         ],
     ),
     ("README.md", &["A CI job"]),
-    ("docs/jobs/cron.md", &["Moving an existing crontab"]),
+    ("docs/recipes/cron.md", &["Moving an existing crontab"]),
     ("docs/stores/redis.md", &["Commands by subcommand"]),
     // scripts/archive.sh, scripts/deb.sh and tests/store do the same with commands of their own.
     ("docs/install.md", &["Static binary", "Debian package"]),
@@ -63,9 +63,9 @@ const NOT_RUN: &[(&str, &[&str])] = &[
     // Run by tests/store/postgres/backups.rs.
     ("docs/stores/postgres.md", &["Restoring a whole database"]),
     // Run by scripts/guest.sh.
-    ("docs/jobs/cron.md", &["A cron job at shutdown"]),
+    ("docs/recipes/cron.md", &["A cron job at shutdown"]),
     // Run by no test.
-    ("docs/jobs/fencing.md", &["MariaDB", "An object store", "ZooKeeper"]),
+    ("docs/reference/fencing.md", &["MariaDB", "An object store", "ZooKeeper"]),
     ("benches/README.md", &["Running it"]),
     ("docs/stores/redis.md", &["Hosted Redis", "Short-lived tokens"]),
     // A diagram.
@@ -162,7 +162,7 @@ fn ci_runs_the_test_command_of_the_readme() {
 #[test]
 fn the_ci_job_of_the_readme_is_the_one_that_is_tested() {
     let first = |path, heading| blocks(&read(path)).into_iter().find(|block| block.heading == heading).unwrap().text;
-    assert_eq!(first("README.md", "A CI job"), first("docs/jobs/ci.md", "GitHub Actions"));
+    assert_eq!(first("README.md", "A CI job"), first("docs/reference/ci.md", "GitHub Actions"));
 }
 
 #[test]

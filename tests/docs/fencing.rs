@@ -1,4 +1,4 @@
-//! Runs the recipes of docs/jobs/fencing.md against the real resources.
+//! Runs the recipes of docs/reference/fencing.md against the real resources.
 
 use std::fs::{self, Permissions};
 use std::io::Write as _;
@@ -14,7 +14,7 @@ use crate::docs::{markdown, read};
 
 /// The setup and the script under a heading.
 fn blocks(heading: &str) -> [String; 2] {
-    let blocks = markdown::blocks(&read("docs/jobs/fencing.md")).into_iter().filter(|block| block.heading == heading);
+    let blocks = markdown::blocks(&read("docs/reference/fencing.md")).into_iter().filter(|block| block.heading == heading);
     blocks.map(|block| block.text).collect::<Vec<_>>().try_into().unwrap()
 }
 

@@ -1,4 +1,4 @@
-//! The fleet example of docs/jobs/cron.md, under real cron daemons and with the alert rules of examples/.
+//! The fleet example of docs/recipes/cron.md, under real cron daemons and with the alert rules of examples/.
 
 use crate::docs::commands::host::{self, Step, Workdir};
 use crate::docs::commands::with_login;
@@ -74,9 +74,9 @@ rlock check job:backup --max-age 26h
 #[ignore = "needs root, iproute2, cron and promtool"]
 fn a_second_host_retries_and_then_no_host_runs_it_again() {
     let block = |page, heading| blocks(&read(page)).into_iter().find(|block| block.heading == heading).unwrap().text;
-    let crontab = block("docs/jobs/cron.md", "The crontab");
+    let crontab = block("docs/recipes/cron.md", "The crontab");
     let without_report: String = crontab.split_inclusive('\n').filter(|line| !line.contains("job:report")).collect();
-    let table = without_report + &block("docs/monitoring.md", "Prometheus");
+    let table = without_report + &block("docs/reference/status.md", "Prometheus");
     let rules = read("examples/alerts.yml");
     let dir = kit::tempdir();
     let library = kit::clock_library(dir.path());

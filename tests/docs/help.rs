@@ -8,7 +8,7 @@ use rlock::exit;
 
 use crate::docs::{assert_current, read};
 
-pub(crate) const EXIT_CODES_PAGE: &str = "docs/configuration.md";
+pub(crate) const EXIT_CODES_PAGE: &str = "docs/reference/configuration.md";
 
 /// Every fixed exit code with its meaning.
 pub(crate) fn exit_codes() -> impl Iterator<Item = (u8, &'static str)> {
@@ -67,7 +67,7 @@ fn every_option_has_a_help_text_without_a_full_stop() {
 
 #[test]
 fn the_manual_lists_every_key_of_the_config_file() {
-    let page = read("docs/configuration.md");
+    let page = read("docs/reference/configuration.md");
     let (_, table) = page.split_once("## All settings").unwrap();
     for (name, _) in rlock::settings::file_keys() {
         assert!(table.contains(&format!("`{name}`")), "{name}");

@@ -1,4 +1,4 @@
-//! Runs the recipes of docs/jobs/fencing.md against real servers. `remote.sh` sets those up, and judges.
+//! Runs the recipes of docs/reference/fencing.md against real servers. `remote.sh` sets those up, and judges.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use crate::docs::read;
 
 /// `programs` has those that the host lacks.
 fn never_overlaps(heading: &str, programs: Option<&Path>) {
-    let recipe = blocks(&read("docs/jobs/fencing.md")).into_iter().find(|block| block.heading == heading).unwrap();
+    let recipe = blocks(&read("docs/reference/fencing.md")).into_iter().find(|block| block.heading == heading).unwrap();
     let judge = read("tests/docs/remote.sh");
     let path = programs.map(|folder| format!("PATH=$PATH:{}\n", kit::quoted(folder))).unwrap_or_default();
     let script = format!("{path}cat > recipe <<'END'\nexec {}END\nset -- '{heading}'\n{judge}", recipe.text);

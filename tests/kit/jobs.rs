@@ -1,4 +1,4 @@
-//! The five laws of `docs/guarantees.md`, for the simulator and the fault tests. Nothing here uses rlock's code.
+//! The five laws of `docs/reference/guarantees.md`, for the simulator and the fault tests. Nothing here uses rlock's code.
 //!
 //! A world starts the runs of a [`plan`], and fills in a [`Run`] for each. [`check`] then judges them by what their
 //! commands wrote. A [`Time`] is only a place in one journal, so no verdict depends on the speed of the machine.

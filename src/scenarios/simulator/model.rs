@@ -1,5 +1,5 @@
 //! What an operator may expect, given what has really happened. It uses none of rlock's code, and follows
-//! docs/monitoring.md and docs/jobs/once.md.
+//! docs/reference/status.md and docs/reference/once.md.
 
 use std::collections::BTreeMap;
 use std::iter::successors;

@@ -8,7 +8,7 @@ use crate::cli::{self, Cli};
 use crate::settings::file::File;
 use crate::settings::resolve::resolve;
 
-/// Generates the rows of the settings table in `docs/configuration.md`.
+/// Generates the rows of the settings table in `docs/reference/configuration.md`.
 fn manual() -> String {
     let mut rows = Vec::<(String, Vec<String>)>::new();
     for (scope, place) in [
@@ -36,7 +36,7 @@ fn manual() -> String {
 
 #[test]
 fn the_list_in_the_manual_is_current() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/configuration.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/configuration.md");
     let page = std::fs::read_to_string(path).unwrap();
     let head = "| place | subcommands | keys |\n|---|---|---|\n";
     let (before, rest) = page.split_once(head).unwrap();

@@ -1,4 +1,4 @@
-//! What docs/jobs/scripts.md says of lock libraries on one key: their requests against a key that rlock holds, and rlock
+//! What docs/reference/scripts.md says of lock libraries on one key: their requests against a key that rlock holds, and rlock
 //! waiting for a key of theirs.
 
 use nix::sys::signal::Signal;
