@@ -43,7 +43,7 @@ impl FreezeView {
     }
 }
 
-/// Says who has made `freeze`, and how: ``root@web1 pid 35 (rlock freeze, upgrade) with `job:*` ``.
+/// Says who has made `freeze`, and how: ``root@web1 (rlock freeze, upgrade, rlock pid 35) with `job:*` ``.
 fn maker(freeze: &Freeze) -> String {
     let who = Owner::of_freeze(freeze).as_freezer();
     if freeze.argument.is_empty() { who } else { format!("{who} with {}", ticked(&freeze.argument)) }

@@ -74,7 +74,8 @@ impl Owner {
         Self { host, pid: Some(std::process::id()), user: Some(user()), label, ..Self::default() }
     }
 
-    /// Formats the owner for messages, escaped and truncated: `backup@db1 pid 4121 (pg_dump, nightly)`.
+    /// Formats the owner for messages, escaped and truncated: `backup@db1 (pg_dump, nightly, rlock pid 4121)`. The pid
+    /// is labelled, since a reader would take it for the command's.
     pub fn shown(&self) -> String {
         self.shown_up_to(MOST_SHOWN)
     }
@@ -101,11 +102,9 @@ impl Owner {
         if let Some(host) = part(&self.host) {
             line = format!("{line}@{host}");
         }
-        if let Some(pid) = self.pid {
-            line = format!("{line} pid {pid}");
-        }
         let cmd = if self.freeze { Some("rlock freeze".into()) } else { part(&self.cmd) };
-        let about: Vec<String> = [cmd, part(&self.label)].into_iter().flatten().collect();
+        let pid = self.pid.map(|pid| format!("rlock pid {pid}"));
+        let about: Vec<String> = [cmd, part(&self.label), pid].into_iter().flatten().collect();
         if about.is_empty() { line } else { format!("{line} ({})", about.join(", ")) }
     }
 }
@@ -185,13 +184,13 @@ mod tests {
             ("", "somebody"),
             ("no json", "somebody"),
             (r#""host":7,"pid":-1,"user":{"a":[]},"new":true"#, "somebody"),
-            (r#""pid":4121,"new":{"x":1}"#, "somebody pid 4121"),
+            (r#""pid":4121,"new":{"x":1}"#, "somebody (rlock pid 4121)"),
             (r#""host":"a\u001b[2J","user":"u\u202e""#, r"u\u{202e}@a\x1b[2J"),
             (r#""cmd":"c"},"x":{"#, "somebody"),
         ] {
             assert_eq!(Owner::from_members(record).shown(), shown, "{record}");
         }
-        assert_eq!(db1().shown(), "backup@db1 pid 4121 (pg_dump, nightly)");
+        assert_eq!(db1().shown(), "backup@db1 (pg_dump, nightly, rlock pid 4121)");
     }
 
     #[test]

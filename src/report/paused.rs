@@ -75,7 +75,7 @@ impl PausedView {
         Some(Self { claim: entry.id?, token, limit: limit.into(), held_ms, paused_ms: None, who: owner })
     }
 
-    /// Formats the paused run, as in `backup@db1 pid 4121 (pg_dump) for 12m of at most 1h`.
+    /// Formats the paused run, as in `backup@db1 (pg_dump, rlock pid 4121) for 12m of at most 1h`.
     pub fn line(&self) -> String {
         let at_most = short_ms(self.who.pause_at_most_ms.unwrap_or_default());
         match self.paused_ms {

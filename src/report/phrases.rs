@@ -61,7 +61,7 @@ pub(crate) fn inspect_hint(key: &str) -> String {
     format!("see: {}", suggestion::command("inspect", &[key]))
 }
 
-/// Describes a key's holders, as in `held by backup@db1 pid 4121 (pg_dump) for 12m, lease 21s left`.
+/// Describes a key's holders, as in `held by backup@db1 (pg_dump, rlock pid 4121) for 12m, lease 21s left`.
 pub(super) fn held_by(held: &KeyStatus) -> String {
     holders(held, "")
 }
@@ -124,13 +124,13 @@ pub(super) fn foreign(Foreign { what, kind, left, .. }: &Foreign) -> String {
     format!("{what}{kind}, {}", left.map_or("no expiry".into(), |left| format!("{} left", short(left))))
 }
 
-/// Describes who revoked a claim and why, if the entry says: `by root@db2 pid 77 (on call): disk full`.
+/// Describes who revoked a claim and why, if the entry says: `by root@db2 (on call, rlock pid 77): disk full`.
 pub fn revoked_by(entry: &LogEntry) -> Option<String> {
     let reason = entry.reason.as_ref().map(|reason| format!(": {}", shown(reason, 256))).unwrap_or_default();
     Some(format!("by {}{reason}", Owner::from_members(entry.by.as_ref()?).shown()))
 }
 
-/// Says who ran `force-release` and why, if the entry says: `root@db2 pid 77 ran force-release (reason: disk full)`.
+/// Says who ran `force-release` and why, if the entry says, as in `root@db2 ran force-release (reason: disk full)`.
 pub(super) fn forced(entry: &LogEntry) -> Option<String> {
     let reason = entry.reason.as_ref().map(|reason| format!(" (reason: {})", shown(reason, 256))).unwrap_or_default();
     Some(format!("{} ran force-release{reason}", Owner::from_members(entry.by.as_ref()?).shown()))

@@ -54,7 +54,7 @@ impl TurnView {
         holders.chain(turns.waiters().into_iter().map(|entry| view(entry, true))).collect()
     }
 
-    /// Formats the run, as in `backup@db1 pid 4121 (gzip) has waited 12m for its turn`.
+    /// Formats the run, as in `backup@db1 (gzip, rlock pid 4121) has waited 12m for its turn`.
     pub(super) fn line(&self) -> String {
         let who = if self.who.pid.is_some() { self.who.in_full() } else { UNNAMED.into() };
         let elapsed = short_ms(self.elapsed_ms);

@@ -94,7 +94,7 @@ mod tests {
     fn a_name_that_only_looks_like_the_user_stays() {
         for (user, message) in [
             ("postgres", "cannot connect to postgres://db1:5432/postgres: refused"),
-            ("backup", "`backup` is held by backup@web1 pid 7 (backup)"),
+            ("backup", "`backup` is held by backup@web1 (backup, rlock pid 7)"),
             ("app", "an application named app-1"),
         ] {
             assert_eq!(without_user(message, user), message);

@@ -14,7 +14,8 @@ use crate::docs::{markdown, read};
 
 /// The setup and the script under a heading.
 fn blocks(heading: &str) -> [String; 2] {
-    let blocks = markdown::blocks(&read("docs/reference/fencing.md")).into_iter().filter(|block| block.heading == heading);
+    let blocks =
+        markdown::blocks(&read("docs/reference/fencing.md")).into_iter().filter(|block| block.heading == heading);
     blocks.map(|block| block.text).collect::<Vec<_>>().try_into().unwrap()
 }
 

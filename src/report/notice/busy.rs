@@ -115,7 +115,7 @@ mod tests {
     use super::*;
     use crate::claim::{ClaimId, Entry, Limit};
 
-    const HELD: &str = "held by backup@db1 pid 4121 (pg_dump) for 12m, lease 21s left";
+    const HELD: &str = "held by backup@db1 (pg_dump, rlock pid 4121) for 12m, lease 21s left";
 
     fn held(holders: usize) -> KeyStatus {
         let metadata = r#""host":"db1","pid":4121,"user":"backup","cmd":"pg_dump""#.into();
@@ -153,7 +153,7 @@ mod tests {
         let line = |key: &str| queued(key, &held(1), 2, Duration::from_secs(130), true);
         let seen = |key: &str| fitted(&format!("rlock: {}", line(key)), 100);
         assert_eq!(line("k"), format!("waiting 2m10s for `k`, position 2: {HELD} unless renewed {LIMIT}"));
-        assert!(seen("job:backup").contains("`job:backup`, position 2: held by backup@db1 pid 4121 (pg_dump) for 12m"));
+        assert!(seen("job:backup").contains("`job:backup`, position 2: held by backup@db1 (pg_dump, rlock pid 4121)"));
         assert!(seen(&format!("deploy:{}:api", "x".repeat(500))).contains("xx:api`"));
         for key in ["x".repeat(512), "鍵".repeat(100), "\u{1b}".repeat(100)] {
             let seen = seen(&key);

@@ -30,7 +30,8 @@ fn two_jobs_take_turns_whether_they_succeed_or_fail() {
 #[ignore = "needs root, iproute2 and micromamba"]
 fn a_step_may_outlast_the_ttl_and_empty_the_temporary_directory() {
     let fixture = project(r#"[ $0 = ./deploy.sh ] || { find "$RUNNER_TEMP" -mindepth 1 -delete; sleep 8; }"#);
-    let steps = manual::example("reference/ci.md", "GitHub Actions").replace("acquire", "acquire --follow-job --ttl 6s");
+    let steps =
+        manual::example("reference/ci.md", "GitHub Actions").replace("acquire", "acquire --follow-job --ttl 6s");
     act(&fixture, &workflow(&["a"], &steps)).done().code(0);
     assert_eq!(fixture.lines("log"), ["./migrate.sh", "./deploy.sh"]);
 }
@@ -59,7 +60,9 @@ fn a_cancel_or_the_death_of_the_runner_ends_the_wait_and_the_lock() {
 #[ignore = "needs root, iproute2 and micromamba"]
 fn the_output_of_the_action_releases_only_its_own_lock() {
     let fixture = project("rlock ttl job:db > /dev/null || echo free >> log");
-    act(&fixture, &workflow(&["a"], &manual::example("reference/ci.md", "Releasing one of several locks"))).done().code(0);
+    act(&fixture, &workflow(&["a"], &manual::example("reference/ci.md", "Releasing one of several locks")))
+        .done()
+        .code(0);
     assert_eq!(fixture.lines("log"), ["./migrate.sh", "./deploy.sh", "free"]);
 }
 

@@ -50,7 +50,7 @@ fn a_wait_says_who_is_in_the_way() {
     let done = fixture.run("job", &["-w", "1500ms", "--", "true"]).done().code(75);
     let lines: Vec<_> = done.stderr.lines().collect();
     let [waiting, busy] = lines[..] else { panic!("{done:?}") };
-    for word in ["rlock: `job` is held by ", "; waiting for ", &pid, "(sleep)"] {
+    for word in ["rlock: `job` is held by ", "; waiting for ", &pid, "(sleep, rlock pid "] {
         assert!(waiting.contains(word), "{word} in {waiting}");
     }
     assert!(busy.contains("1.5s") && busy.contains(&pid), "{busy}");

@@ -247,7 +247,7 @@ fn inspect_and_list_show_every_claim_and_the_limit_in_force() {
         assert_eq!([0, 1, 2].map(|at| view["queue"][at]["position"].clone()), [1, 2, 3]);
     }
     let [text, table] = ["inspect", "list"].map(|command| fixture.rlock([command, "job"]).done().code(0).stdout);
-    assert!(runs.iter().all(|run| text.contains(&format!("pid {} ", run.pid()))), "{text}");
+    assert!(runs.iter().all(|run| text.contains(&format!("rlock pid {})", run.pid()))), "{text}");
     assert!(text.contains("12 permits") && !text.contains("token"), "{text}");
     assert!(table.contains("KIND") && table.contains("12 permits") && table.contains("11 more"), "{table}");
     fixture.run("job", &["-n", "true"]).done().assert_message(75, &["reader0", "11 more"]);
@@ -263,7 +263,7 @@ fn force_release_stops_one_named_holder_or_all_before_the_next_starts() {
     let writer = fixture.waiter("job", 1, &["-q", "-c", alive]);
     let claim = fixture.inspect("job").holders[20].id.to_string();
     let named = fixture.rlock(["force-release", "--yes", "job", "--claim", &claim]).done();
-    named.assert_message(0, &["(echo, reader20) for ", "s; it is still held by ", "(echo, reader0) and 38 more"]);
+    named.assert_message(0, &["(echo, reader20, ", "s; it is still held by ", "(echo, reader0, ", ") and 38 more"]);
     readers.remove(20).done().assert_message(79, &["force-release"]);
     assert!(fixture.inspect("job").revoked.is_empty() && !readers.iter_mut().any(Running::is_over));
     fixture.rlock(["force-release", "-q", "--yes", "job"]).done().assert_message(0, &["reader0", "38 more"]);

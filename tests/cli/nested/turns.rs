@@ -90,7 +90,7 @@ fn a_sibling_waits_fails_or_skips_as_it_asks_and_names_the_other() {
     let busy = fixture.lines("busy.log");
     assert_eq!(busy.iter().filter(|line| line.contains("take turns")).count(), 3, "{busy:?}");
     for line in [&busy[0], &fixture.lines("wait.log")[0]] {
-        assert!(line.contains("`job` is held by") && line.contains("(perl, first)"), "{line}");
+        assert!(line.contains("`job` is held by") && line.contains("(perl, first, rlock pid "), "{line}");
     }
 }
 
@@ -138,7 +138,12 @@ fn the_line_of_a_wait_and_inspect_say_that_a_run_waits_for_its_turn() {
     let line = fixture.written("1.log");
     assert!(line.contains("for its turn: `job` is held by") && line.contains("pipeline"), "{line}");
     let text = fixture.rlock(["inspect", "job"]).done().code(0).stdout;
-    assert!(text.contains("(perl) has had its turn for") && text.contains("second) has waited"), "{text}");
+    assert!(
+        ["(perl, rlock pid ", ") has had its turn for", "second, rlock pid ", ") has waited"]
+            .iter()
+            .all(|part| text.contains(part)),
+        "{text}"
+    );
     let turns = fixture.rlock(["inspect", "--json", "job"]).done().json()[0]["turns"].clone();
     assert!(turns[0]["waiting"] == false && turns[1]["waiting"] == true && turns[1]["label"] == "second", "{turns}");
 

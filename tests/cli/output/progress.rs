@@ -33,7 +33,7 @@ fn a_wait_shows_one_line_that_is_gone_when_the_command_runs() {
     let pid = holder.pid().to_string();
     terminal.line(r#""$R" run -k job -- echo it runs; echo rc=$?"#);
     let line = terminal.shows(": held by ");
-    for word in ["`job`", "lease ", " left unless renewed ", "s for ", &pid, "(sh)"] {
+    for word in ["`job`", "lease ", " left unless renewed ", "s for ", &pid, "(sh, rlock pid "] {
         assert!(line.contains(word), "{word:?} in {line}");
     }
     assert_eq!(line.contains(", position 1"), fixture.features().ordered, "{line}");
@@ -58,7 +58,7 @@ fn a_wait_stays_one_line_across_resizes() {
     terminal.line("PS1=; . ./wait");
     let line = terminal.shows(": held by ");
     assert!(line.contains(r"`鍵\u{202e}備份鍵"), "{line}");
-    let who = format!("pid {} (sh) for ", holder.pid());
+    let who = format!("(sh, rlock pid {}) for ", holder.pid());
     for width in [20, 97, 40, 61, 20, 140, 180, 33] {
         terminal.resize(width, 50);
         let mut screen = String::new();

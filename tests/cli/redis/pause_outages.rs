@@ -208,7 +208,14 @@ fn mark_outlasts_a_pause(fixture: &Fixture) {
 #[ignore = "needs Redis"]
 fn force_release_reaches_a_paused_run_on_another_host() {
     let force = |fixture: &Fixture, _: &Running, proxy: &Proxy| {
-        assert!(fixture.rlock(["inspect", "job"]).done().stdout.contains("(perl), or dead"));
+        assert!(
+            fixture
+                .rlock(["inspect", "job"])
+                .done()
+                .stdout
+                .lines()
+                .any(|line| line.contains("(perl, ") && line.contains("), or dead"))
+        );
         fixture.rlock(["force-release", "--yes", "job"]).done().assert_message(0, &["was held by"]);
         mark_outlasts_a_pause(fixture);
         proxy.set(Way::Open, Way::Open);

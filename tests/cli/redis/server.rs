@@ -141,7 +141,7 @@ fn inspecting_renewing_and_granting_work_on_a_server_out_of_memory() {
     let waiter = fixture.waiter("job:a", 1, &["-q", "--", "true"]);
     fixture.redis::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
     let done = fixture.rlock(["inspect", "job:a", "job:list", "job:free"]).done().code(1);
-    for words in ["(sh)", "waiting", "another program's list with 1 element", "free"] {
+    for words in ["(sh, rlock pid ", "waiting", "another program's list with 1 element", "free"] {
         assert!(done.stdout.contains(words), "{words}: {done:?}");
     }
     assert!(fixture.rlock(["list"]).done().code(0).stdout.contains("job:a"));

@@ -58,7 +58,7 @@ fn busy_is_75_with_the_holder_named() {
     let parts = [
         "`job:backup` is held by ",
         &who,
-        "(sleep, nightly)",
+        "(sleep, nightly, rlock pid ",
         "lease ",
         "not run (see: rlock inspect ",
         " job:backup)",

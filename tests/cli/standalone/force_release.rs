@@ -43,7 +43,7 @@ fn confirmation_without_a_terminal_is_64() {
     let server = Server::start();
     server.acquire("k", 1, 60_000, DB1);
     let ended = server.rlock(&["force-release", "k"]);
-    ended.assert_only_message(64, "`k` is held by backup@db1 pid 4121 (pg_dump) for");
+    ended.assert_only_message(64, "`k` is held by backup@db1 (pg_dump, rlock pid 4121) for");
     ended.assert_only_message(64, "pass --yes");
     assert_eq!(server.status("k").revoked, []);
 }
@@ -61,7 +61,7 @@ fn the_holder_is_told_to_stop_and_then_the_key_passes() {
         assert!(BootInstant::now().since(start) >= dying, "it did not wait");
         ended
     });
-    ended.assert_only_message(0, "`k` was held by backup@db1 pid 4121 (pg_dump) for");
+    ended.assert_only_message(0, "`k` was held by backup@db1 (pg_dump, rlock pid 4121) for");
     ended.assert_only_message(0, "s; it is free");
     assert!(!ended.stderr.contains("lease"), "{ended:?}");
     assert!(server.status("k").is_free());
@@ -84,7 +84,10 @@ fn it_says_whom_it_waits_for_and_how_long() {
     server.acquire("k", 1, 6_000, DB1);
     // A terminal gets a status line, which is erased afterwards.
     let ended = server.on_terminal(&["force-release", "k", "-y"], "");
-    assert!(ended.stdout.matches("s for backup@db1 pid 4121 (pg_dump) to stop, lease ").count() > 1, "{ended:?}");
+    assert!(
+        ended.stdout.matches("s for backup@db1 (pg_dump, rlock pid 4121) to stop, lease ").count() > 1,
+        "{ended:?}"
+    );
     assert_eq!(ended.stdout.matches("if you know db1 is down, use --now").count(), 1, "{ended:?}");
     let (_, last) = ended.stdout.rsplit_once("\x1b[J\r").unwrap();
     assert!(last.contains("`k` was held by") && last.contains("it is free"), "{ended:?}");
@@ -171,7 +174,7 @@ fn it_says_to_whom_the_key_has_passed() {
         });
         server.rlock(&["force-release", "k", "-y"])
     });
-    ended.assert_only_message(0, "; it has passed to deploy@db2 pid 7 (make)");
+    ended.assert_only_message(0, "; it has passed to deploy@db2 (make, rlock pid 7)");
 }
 
 #[test]
@@ -277,7 +280,7 @@ fn on_a_terminal_it_shows_the_holder_and_asks() {
         let ended = server.on_terminal(&["force-release", "k"], no);
         assert_eq!(ended.status.code(), Some(1), "{ended:?}");
         assert!(
-            ended.stdout.contains("is held by backup@db1 pid 4121 (pg_dump)") && ended.stdout.contains("[y/N]"),
+            ended.stdout.contains("is held by backup@db1 (pg_dump, rlock pid 4121)") && ended.stdout.contains("[y/N]"),
             "{ended:?}"
         );
         assert!(ended.stdout.contains("`k` was left alone"), "{ended:?}");

@@ -22,11 +22,11 @@ fn inspect_shows_who_holds_and_who_waits() {
     let mut lines: Vec<&str> = shown.stdout.lines().collect();
     assert_eq!((lines[0], lines.remove(2)), ("job:a", "  kind    exclusive"));
     assert_eq!(lines[1], format!("  store   {}", server.url()));
-    assert_eq!(lines[2], "  held by backup@db1 pid 4121 (pg_dump, nightly)");
+    assert_eq!(lines[2], "  held by backup@db1 (pg_dump, nightly, rlock pid 4121)");
     assert!(lines[3].starts_with("  since   20") && lines[4].contains("s left of 1m"), "{shown:?}");
     assert_eq!(lines[5], format!("  token   {token}"));
     assert_eq!(lines[6], "  claim   00000000000000000000000000000001");
-    assert!(lines[7].starts_with("  queue   1. app@db2 pid 7 (sh) waiting "), "{shown:?}");
+    assert!(lines[7].starts_with("  queue   1. app@db2 (sh, rlock pid 7) waiting "), "{shown:?}");
     assert!(lines[8].starts_with("          2. somebody waiting "), "{shown:?}");
     assert_eq!(lines[9..], [format!("  clear   rlock force-release --url {} job:a", server.url())]);
 }
@@ -185,8 +185,8 @@ fn list_shows_the_keys_in_order() {
         .map(|line| line.split("  ").filter(|cell| !cell.is_empty()).map(str::trim).collect())
         .collect();
     assert_eq!(rows[0], ["KEY", "KIND", "HOLDER", "HELD", "LEFT", "WAITERS"]);
-    assert_eq!((rows[1][0], rows[1][2], rows[1][5]), ("job:a", "app@db2 pid 7 (sh)", "0"));
-    assert_eq!((rows[2][0], rows[2][2], rows[2][5]), ("job:b", "backup@db1 pid 4121 (pg_dump, nightly)", "1"));
+    assert_eq!((rows[1][0], rows[1][2], rows[1][5]), ("job:a", "app@db2 (sh, rlock pid 7)", "0"));
+    assert_eq!((rows[2][0], rows[2][2], rows[2][5]), ("job:b", "backup@db1 (pg_dump, nightly, rlock pid 4121)", "1"));
     assert_eq!((rows.len(), rows[3][0]), (4, "other"));
     let json = server.rlock(&["--json", "list", "job:*"]).json();
     assert_eq!(json.iter().map(|view| view["key"].as_str().unwrap()).collect::<Vec<_>>(), ["job:a", "job:b"]);

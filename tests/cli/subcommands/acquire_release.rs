@@ -272,7 +272,7 @@ fn a_release_that_may_not_wait_names_the_adopter_and_leaves_every_claim_intact()
     for option in ["-n", "-w0", "-w0.1"] {
         let done = fixture.rlock(["release", "-q", option, &claims]).done().code(75);
         let [job, a] = done.stderr.lines().collect::<Vec<_>>()[..] else { panic!("{done:?}") };
-        assert!(job.contains("`job`: not released") && job.contains(&format!("pid {} (", adopter.pid())), "{job}");
+        assert!(job.contains("`job`: not released") && job.contains(&format!("rlock pid {})", adopter.pid())), "{job}");
         assert!(a.contains("`a`: not released"), "{a}");
     }
     fixture.run("a", &["-n", together, "-kjob", "true"]).env("RLOCK_CLAIM", &claims).done().is(0, "");
@@ -465,7 +465,7 @@ fn a_step_does_not_go_on_once_its_claim_has_ended() {
         fixture.through("sh", &["-c", hold]).env("RLOCK_CLAIM", &claim).done().assert_only_message(79, "has ended");
         assert!(!fixture.is_held("job") && !fixture.is_held("a"));
         let log = fixture.rlock(["history", "job"]).done().code(0).stdout;
-        assert!(log.lines().any(|line| line.contains("(echo)") && line.contains("no longer had it")), "{log}");
+        assert!(log.lines().any(|line| line.contains("(echo, ") && line.contains("no longer had it")), "{log}");
 
         // The script may still take a new lock on purpose.
         step(&["--no-reenter"]).is(0, "ran\n");

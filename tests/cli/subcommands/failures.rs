@@ -164,7 +164,7 @@ fn a_release_on_another_host_is_logged_with_its_author() {
     let authors = fields(&fixture, "history job", ["released_by", "by"]);
     assert!(authors[1][0]["host"] == "web9" && authors[1][1].is_null(), "{authors}");
     let table = fixture.rlock(["history", "job"]).done().code(0).stdout;
-    assert!(table.contains("released, by root@web9 pid "), "{table}");
+    assert!(table.contains("released, by root@web9 (rlock pid "), "{table}");
 }
 
 #[test]

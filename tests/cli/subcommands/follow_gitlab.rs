@@ -16,7 +16,8 @@ const LIKE_SU: Runner = Runner::GitLab(Executor::LikeSu, Nesting::Subshell);
 
 /// The jobs of the manual, and then other ways to start rlock.
 fn jobs() -> Vec<String> {
-    let of_manual = ["GitLab CI", "Several lines"].map(|heading| gitlab_lines(&manual::example("reference/ci.md", heading)));
+    let of_manual =
+        ["GitLab CI", "Several lines"].map(|heading| gitlab_lines(&manual::example("reference/ci.md", heading)));
     let others = [
         "timeout 600 rlock run -k job:deploy --follow-job ./deploy.sh",
         "exec rlock run -k job:deploy --follow-job ./deploy.sh",

@@ -107,7 +107,7 @@ fn each_of_several_holders_gets_a_command_that_stops_no_other() {
     };
     let [mut healthy, hung] = ["healthy", "hung"].map(start);
     let shown = fixture.rlock(["inspect", "job"]).done().code(0).stdout;
-    let is_its_note = |line: &&str| line.contains("to stop only") && line.contains(&format!(" pid {} ", hung.pid()));
+    let is_its_note = |line: &&str| line.contains("to stop only") && line.contains(&format!(" pid {})", hung.pid()));
     let advice = shown.lines().skip_while(|line| !is_its_note(line)).nth(1).expect(&shown);
     let options = advice.strip_prefix("  clear   rlock force-release").expect(&shown);
     fixture.through("sh", &["-c", &format!(r#""$R" force-release --yes{options}"#)]).done().code(0);

@@ -56,12 +56,22 @@ pub(super) fn covers(now: &Value, then: &Value, tokens: &Tokens) -> bool {
         }),
         // 0.3.0 has stored who did that, but did not show it here.
         (Value::String(now), Value::String(then)) if then.ends_with("force-released on localhost") => now
-            .split_once(" by root@localhost pid ")
+            .split_once(" by root@localhost (rlock pid ")
             .is_some_and(|(start, _)| without_times(start) == without_times(then)),
         (Value::String(now), Value::String(then)) => {
-            without_times(&without_advice(now)) == without_times(&without_advice(then))
+            without_times(&without_advice(now)) == without_times(&without_advice(&with_labelled_pid(then)))
         }
         _ => now == then,
+    }
+}
+
+/// Rewrites the owner in a text from before 0.9.0: `root@localhost pid 7 (echo)` is `root@localhost (echo, rlock pid 7)`.
+fn with_labelled_pid(text: &str) -> String {
+    let Some((start, rest)) = text.split_once("@localhost pid ") else { return text.into() };
+    let (pid, rest) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len()));
+    match rest.strip_prefix(" (").and_then(|rest| rest.split_once(')')) {
+        Some((about, end)) => format!("{start}@localhost ({about}, rlock pid {pid}){}", with_labelled_pid(end)),
+        None => format!("{start}@localhost (rlock pid {pid}){}", with_labelled_pid(rest)),
     }
 }
 

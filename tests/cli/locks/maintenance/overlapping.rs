@@ -70,13 +70,16 @@ fn a_deploy_leaves_an_operators_freeze_in_either_order() {
         for line in order {
             typed(&fixture, line).code(0);
         }
-        refused_run(&fixture, "job:b").assert_message(75, &["(rlock freeze, audit)", "and another freeze"]);
+        refused_run(&fixture, "job:b").assert_message(75, &["(rlock freeze, audit, rlock pid ", "and another freeze"]);
         assert_eq!(freezes(&fixture, "job:b"), ["deploy job:*", "audit job:b"]);
 
         let said = typed(&fixture, "unfreeze job:*").code(0).stdout;
         let lines: Vec<_> = said.lines().collect();
         assert!(lines[0].starts_with("`job:a` is no longer frozen: ended the freeze by"), "{said}");
-        assert!(lines[1].starts_with("`job:b`: ended the freeze by") && lines[1].ends_with("deploy)"), "{said}");
+        assert!(
+            lines[1].starts_with("`job:b`: ended the freeze by") && lines[1].contains("deploy, rlock pid "),
+            "{said}"
+        );
         assert!(lines[2].starts_with("`job:b` is still frozen until 2") && lines[2].contains("audit"), "{said}");
         assert!(fixture.left("job:b") > HOUR * 29 / 10 && !fixture.is_held("job:a"));
         assert!(typed(&fixture, "status job:b").stdout.contains("audit"));
