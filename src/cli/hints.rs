@@ -2,8 +2,10 @@
 
 /// The man pages of section 7, and their aliases.
 const TOPICS: &str = "\
-    ci configuration consul cron etcd etcd-zookeeper-consul exit-codes fencing guarantees guide install locks \
-    monitoring once postgres redis redis-failover scripts stores troubleshooting zookeeper";
+    after ci configuration consul containers cron declared-jobs etcd etcd-zookeeper-consul exit-codes fencing flock \
+    freezes github-actions gitlab-ci guarantees guide how-it-works install jenkins locks maintenance make monitoring \
+    once options ping postgres processes redis redis-failover scripts standby stores systemd troubleshooting \
+    zookeeper";
 
 const SET_STORE: &str = "if you mean the store, set it with --url or RLOCK_URL, as in redis://USER@HOST:PORT/DB";
 const USE_RUN: &str = "the subcommand is missing, as in `rlock run -k KEY -- COMMAND`";
@@ -156,20 +158,21 @@ fn topic_hint(word: &str) -> Option<String> {
     let word = word.to_lowercase();
     let topic = match word.as_str() {
         "once-per" => "once",
-        "config" | "hosts" | "input" => "configuration",
+        "config" | "hosts" => "configuration",
+        "input" => "options",
         "queue" | "queues" | "supersede" => "locks",
         "tls" | "logins" | "local" | "changing-stores" => "stores",
         "redis-hosted" => "redis",
         "redis-quorum" | "redis-recovery" => "redis-failover",
-        "flock" | "migrating" => "scripts",
+        "migrating" => "flock",
         "steps" => "ci",
         "remote" | "pausing" => "fencing",
         "upgrading" => "install",
-        "terms" => "guide",
-        "expect" | "overdue-after" => "monitoring",
+        "terms" => "how-it-works",
+        "expect" | "overdue-after" => "status",
         word => TOPICS.split(' ').find(|topic| *topic == word)?,
     };
-    Some(format!("it is a topic of the manual (man rlock-{topic})"))
+    Some(format!("it is a topic of the manual (man 7 rlock-{topic})"))
 }
 
 #[cfg(test)]

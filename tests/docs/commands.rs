@@ -10,16 +10,13 @@ use rlock::cli::{self, ParseExit};
 
 use self::host::{Step, Workdir};
 use crate::docs::markdown::{Block, Section, blocks, inline_code, sections};
-use crate::docs::{pages, read, stores};
+use crate::docs::{pages, read, stores, tutorial};
 
 /// The section of the README that begins in a checkout.
 const IN_CHECKOUT: &str = "Try it";
 
 /// The README's test command. It runs this test, and CI runs it.
 const TEST_COMMAND: &str = "cargo test";
-
-/// The page whose sections build on each other, from a host without a config file.
-const GUIDE: &str = "docs/guide.md";
 
 /// The section of docs/stores/redis.md that creates the login.
 const LOGIN: &str = "Setting up a server";
@@ -52,7 +49,7 @@ const NOT_RUN: &[(&str, &[&str])] = &[
             "Jenkins",
         ],
     ),
-    ("README.md", &["A CI job"]),
+    ("README.md", &["Let deploys take turns"]),
     ("docs/recipes/cron.md", &["Moving an existing crontab"]),
     ("docs/stores/redis.md", &["Commands by subcommand"]),
     // scripts/archive.sh, scripts/deb.sh and tests/store do the same with commands of their own.
@@ -68,13 +65,14 @@ const NOT_RUN: &[(&str, &[&str])] = &[
     ("docs/reference/fencing.md", &["MariaDB", "An object store", "ZooKeeper"]),
     ("benches/README.md", &["Running it"]),
     ("docs/stores/redis.md", &["Hosted Redis", "Short-lived tokens"]),
-    // A diagram.
+    // Diagrams.
+    ("docs/how-it-works.md", &["When a host is cut off"]),
     ("docs/dev/architecture.md", &["Processes and threads"]),
 ];
 
 fn is_run(path: &str, block: &Block) -> bool {
     let is_listed = NOT_RUN.iter().any(|(page, headings)| *page == path && headings.contains(&block.heading.as_str()));
-    !is_listed && !stores::runs(path, block) && block.text.trim() != TEST_COMMAND
+    !is_listed && path != tutorial::PAGE && !stores::runs(path, block) && block.text.trim() != TEST_COMMAND
 }
 
 fn steps_of(path: &str, mut section: Section) -> Result<Vec<Step>, String> {
@@ -101,12 +99,11 @@ pub(crate) fn with_login() -> Vec<Step> {
 
 /// Runs the sections of a page that begin in `workdir`, all at once, and returns their failures.
 fn failures(path: &str, page: &str, workdir: Workdir) -> Vec<String> {
-    let page = if path == GUIDE { &page.replace("\n## ", "\n### ") } else { page };
     let sections = sections(page).into_iter().filter(|section| workdir_of(section) == workdir);
     let run = |section: Section| {
-        let before = match (path, section.title.as_str()) {
-            (GUIDE, _) | (_, IN_CHECKOUT | LOGIN) => Vec::new(),
-            (_, STUCK_LOCK) => with_login().into_iter().chain([Step::new(0, KILLED_SCHEDULER.into())]).collect(),
+        let before = match section.title.as_str() {
+            IN_CHECKOUT | LOGIN => Vec::new(),
+            STUCK_LOCK => with_login().into_iter().chain([Step::new(0, KILLED_SCHEDULER.into())]).collect(),
             _ => with_login(),
         };
         let steps = steps_of(path, section)?;
@@ -162,7 +159,7 @@ fn ci_runs_the_test_command_of_the_readme() {
 #[test]
 fn the_ci_job_of_the_readme_is_the_one_that_is_tested() {
     let first = |path, heading| blocks(&read(path)).into_iter().find(|block| block.heading == heading).unwrap().text;
-    assert_eq!(first("README.md", "A CI job"), first("docs/reference/ci.md", "GitHub Actions"));
+    assert_eq!(first("README.md", "Let deploys take turns"), first("docs/reference/ci.md", "GitHub Actions"));
 }
 
 #[test]

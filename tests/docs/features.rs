@@ -3,7 +3,7 @@
 use rlock::store::{Backend, Limits};
 use rlock::text::short;
 
-use crate::docs::{assert_current, read};
+use crate::docs::{assert_current, between_markers};
 
 pub(crate) const STORES_PAGE: &str = "docs/stores/stores.md";
 
@@ -36,18 +36,13 @@ fn column(store: &dyn Backend) -> [(&'static str, String); 9] {
 
 /// The page, with a fresh table between its two markers.
 pub(crate) fn stores_page() -> String {
-    let begin = "<!-- features -->\n";
-    let end = "<!-- end of features -->\n";
-    let page = read(STORES_PAGE);
-    let (before, rest) = page.split_once(begin).expect(begin);
-    let (_, after) = rest.split_once(end).expect(end);
     let columns = STORES.map(|(_, url)| column(kit::open(url).0.as_ref()));
     let row = |name: &str, cells: [&str; STORES.len()]| format!("| {name} | {} |\n", cells.join(" | "));
     let mut table = row("feature", STORES.map(|(name, _)| name)) + &"|---".repeat(STORES.len() + 1) + "|\n";
     for (at, (name, _)) in columns[0].iter().enumerate() {
         table += &row(name, columns.each_ref().map(|column| column[at].1.as_str()));
     }
-    format!("{before}{begin}{table}{end}{after}")
+    between_markers(STORES_PAGE, "features", &table)
 }
 
 #[test]

@@ -6,9 +6,9 @@ use clap::CommandFactory as _;
 use rlock::cli::Cli;
 use rlock::exit;
 
-use crate::docs::{assert_current, read};
+use crate::docs::{assert_current, between_markers, read};
 
-pub(crate) const EXIT_CODES_PAGE: &str = "docs/reference/configuration.md";
+pub(crate) const EXIT_CODES_PAGE: &str = "docs/reference/exit-codes.md";
 
 /// Every fixed exit code with its meaning.
 pub(crate) fn exit_codes() -> impl Iterator<Item = (u8, &'static str)> {
@@ -22,11 +22,6 @@ pub(crate) fn is_about_the_store(arg: &clap::Arg) -> bool {
 
 /// The page of exit codes, with a fresh table between its two markers.
 pub(crate) fn exit_codes_page() -> String {
-    let begin = "<!-- exit codes -->\n";
-    let end = "<!-- end of exit codes -->\n";
-    let page = read(EXIT_CODES_PAGE);
-    let (before, rest) = page.split_once(begin).expect(begin);
-    let (_, after) = rest.split_once(end).expect(end);
     let mut rows = "| code | meaning |\n|---|---|\n| as is | the command ran: its own code |\n\
                     | signal | a signal killed the command: rlock dies of the same signal (or exits 128 + n), as it does if \
                     signalled while waiting |\n"
@@ -34,7 +29,7 @@ pub(crate) fn exit_codes_page() -> String {
     for (code, text) in exit_codes() {
         let _ = writeln!(rows, "| {code} | {text} |");
     }
-    format!("{before}{begin}{rows}{end}{after}")
+    between_markers(EXIT_CODES_PAGE, "exit codes", &rows)
 }
 
 #[test]

@@ -16,11 +16,13 @@ mod install;
 mod links;
 mod man;
 pub(crate) mod markdown;
+mod options;
 mod readme;
 mod remote;
 mod shells;
 mod stores;
 mod tidy;
+mod tutorial;
 mod workflows;
 
 use std::fs;
@@ -55,6 +57,16 @@ pub(crate) fn tool(name: &str) -> String {
 fn pages() -> Vec<String> {
     let paths = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "benches/README.md", "docs"];
     paths.into_iter().flat_map(files_in).collect()
+}
+
+/// The page at `path`, with `text` in place of what stands between the two comments that mark `name`.
+fn between_markers(path: &str, name: &str, text: &str) -> String {
+    let begin = format!("<!-- {name} -->\n");
+    let end = format!("<!-- end of {name} -->\n");
+    let page = read(path);
+    let (before, rest) = page.split_once(&begin).expect(&begin);
+    let (_, after) = rest.split_once(&end).expect(&end);
+    format!("{before}{begin}{text}{end}{after}")
 }
 
 /// Asserts that the file contains `text`, after writing it if `RLOCK_BLESS` is set.

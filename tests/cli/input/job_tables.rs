@@ -212,7 +212,7 @@ fn a_setting_in_the_wrong_place_is_told_the_right_one() {
 #[test]
 fn a_topic_leads_to_its_page() {
     let fixture = configured("");
-    rlock(&fixture, "queue").assert_only_message(64, "man rlock-locks");
+    rlock(&fixture, "queue").assert_only_message(64, "man 7 rlock-locks");
     let pages = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/man")).unwrap();
     for page in pages.filter_map(|page| Some(page.ok()?.file_name().to_str()?.strip_suffix(".7")?.to_owned())) {
         rlock(&fixture, &page.replace("rlock-", "help ")).assert_only_message(64, &format!("man {page}"));

@@ -10,6 +10,7 @@ use crate::docs::features::{STORES_PAGE, stores_page};
 use crate::docs::help::{EXIT_CODES_PAGE, exit_codes_page};
 use crate::docs::links::heading_at;
 use crate::docs::markdown::{cells, links};
+use crate::docs::options::{OPTIONS_PAGE, options_page};
 use crate::docs::{files_in, read};
 
 /// A page of the manual that is also a man page.
@@ -25,25 +26,55 @@ pub(super) struct Topic {
 /// All pages but those in docs/dev/, which are of no use on a host.
 pub(super) const ALL: &[Topic] = &[
     Topic { page: "install", summary: "install and upgrade rlock", aliases: &[] },
-    Topic { page: "guide", summary: "a first job, a second host, a stuck lock, and the terms", aliases: &[] },
-    Topic { page: "guarantees", summary: "what rlock guarantees, and what it assumes", aliases: &[] },
     Topic {
-        page: "configuration",
-        summary: "settings, exit codes, and the command's environment",
-        aliases: &["exit-codes"],
-    },
-    Topic { page: "monitoring", summary: "find out about stuck, skipped and failing jobs", aliases: &[] },
-    Topic { page: "troubleshooting", summary: "find out why a job does not run", aliases: &[] },
-    Topic { page: "jobs/cron", summary: "run jobs from cron, systemd timers and Kubernetes", aliases: &[] },
-    Topic { page: "jobs/once", summary: "one success per day or per release, across hosts", aliases: &[] },
-    Topic { page: "jobs/ci", summary: "lock in GitHub Actions, GitLab CI and Jenkins, and across steps", aliases: &[] },
-    Topic {
-        page: "jobs/scripts",
-        summary: "let a script lock itself, and move from flock or a lock library",
+        page: "guide",
+        summary: "a tutorial: a first job, a failure, a stuck lock and a lost server",
         aliases: &[],
     },
-    Topic { page: "jobs/locks", summary: "shared locks, permits, nested runs, queues and freezes", aliases: &[] },
-    Topic { page: "jobs/fencing", summary: "fencing tokens, work on other hosts, and pausing", aliases: &[] },
+    Topic { page: "how-it-works", summary: "leases, the keeper, choosing a ttl, and the terms", aliases: &[] },
+    Topic { page: "troubleshooting", summary: "find out why a job does not run, by symptom", aliases: &[] },
+    Topic { page: "recipes/cron", summary: "run a job from cron on several hosts", aliases: &[] },
+    Topic { page: "recipes/flock", summary: "move from flock to rlock", aliases: &[] },
+    Topic { page: "recipes/systemd", summary: "run a job from a systemd timer", aliases: &[] },
+    Topic { page: "recipes/declared-jobs", summary: "keep a job's command in the config file", aliases: &[] },
+    Topic { page: "recipes/after", summary: "run a job only after another has succeeded", aliases: &[] },
+    Topic { page: "recipes/ping", summary: "ping a monitor when a job has succeeded", aliases: &[] },
+    Topic { page: "recipes/maintenance", summary: "keep jobs from running in a maintenance window", aliases: &[] },
+    Topic { page: "recipes/github-actions", summary: "lock a CI job on GitHub Actions", aliases: &[] },
+    Topic { page: "recipes/gitlab-ci", summary: "lock a CI job on GitLab", aliases: &[] },
+    Topic { page: "recipes/jenkins", summary: "lock a pipeline on Jenkins", aliases: &[] },
+    Topic { page: "recipes/containers", summary: "lock in a container's entry point, and on Kubernetes", aliases: &[] },
+    Topic { page: "recipes/make", summary: "lock the targets of a Makefile", aliases: &[] },
+    Topic { page: "recipes/standby", summary: "run a service on one host at a time", aliases: &[] },
+    Topic {
+        page: "reference/options",
+        summary: "every option, the command's environment, and limits on input",
+        aliases: &[],
+    },
+    Topic { page: "reference/configuration", summary: "the config file", aliases: &[] },
+    Topic { page: "reference/exit-codes", summary: "exit codes, and the report of a run", aliases: &[] },
+    Topic {
+        page: "reference/processes",
+        summary: "background processes, signals, and how a command is stopped",
+        aliases: &[],
+    },
+    Topic { page: "reference/guarantees", summary: "what rlock guarantees, and what it assumes", aliases: &[] },
+    Topic { page: "reference/once", summary: "one success per day or per release, across hosts", aliases: &[] },
+    Topic {
+        page: "reference/status",
+        summary: "how status decides that a job fails, hangs or is overdue",
+        aliases: &[],
+    },
+    Topic { page: "reference/monitoring", summary: "alerts, metrics and the log of runs", aliases: &[] },
+    Topic { page: "reference/locks", summary: "shared locks, permits, nested runs and queues", aliases: &[] },
+    Topic { page: "reference/freezes", summary: "the rules of freeze and unfreeze", aliases: &[] },
+    Topic {
+        page: "reference/scripts",
+        summary: "let a script lock itself, and share locks with other tools",
+        aliases: &[],
+    },
+    Topic { page: "reference/ci", summary: "cancelled CI jobs, lost leases, and locks across steps", aliases: &[] },
+    Topic { page: "reference/fencing", summary: "fencing tokens, work on other hosts, and pausing", aliases: &[] },
     Topic { page: "stores/stores", summary: "choose or change a store, lock locally, and log in", aliases: &[] },
     Topic { page: "stores/redis", summary: "set up Redis or Valkey, or use a hosted service", aliases: &[] },
     Topic {
@@ -85,6 +116,7 @@ impl Topic {
         // These pages are themselves generated, and may be rewritten in the same run.
         let page = match source.as_str() {
             EXIT_CODES_PAGE => exit_codes_page(),
+            OPTIONS_PAGE => options_page(),
             STORES_PAGE => stores_page(),
             _ => read(&source),
         };
