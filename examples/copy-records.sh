@@ -2,7 +2,7 @@
 # usage: sh copy-records.sh OLD-CONFIG NEW-CONFIG [KEY...]
 #
 # Copies the records of all keys from an idle store to another store. It can be repeated. The export finds the keys by
-# itself, so give KEY only if a warning asks for the name of a key. See "Moving a fleet" in rlock-stores(7).
+# itself, so give KEY only if a warning asks for the name of a key. See "Moving several hosts" in rlock-stores(7).
 set -eu
 # This would override both files.
 unset RLOCK_URL

@@ -32,25 +32,28 @@ const NOT_RUN: &[(&str, &[&str])] = &[
     ("docs/reference/fencing.md", &["A host", "SQLite", "PostgreSQL", "etcd"]),
     // Run by tests/docs/remote.rs.
     ("docs/reference/fencing.md", &["ssh", "docker run", "docker exec", "psql", "sudo"]),
+    // Run by tests/docs/recipes.rs.
+    ("docs/recipes/containers.md", &["In a Dockerfile"]),
+    ("docs/recipes/make.md", &["A Makefile"]),
+    ("docs/recipes/ping.md", &["A ping to a monitor"]),
     // Run or compared with the program by tests/cli.
+    ("docs/recipes/github-actions.md", &["GitHub Actions", "The action"]),
+    ("docs/recipes/gitlab-ci.md", &["GitLab CI"]),
+    ("docs/recipes/jenkins.md", &["Jenkins"]),
     (
         "docs/reference/ci.md",
         &[
-            "GitHub Actions",
-            "The action",
             "Releasing one of several locks",
             "One step",
             "A store behind a tunnel",
             "A step under sudo",
-            "GitLab CI",
             "A late cancel",
             "Several lines",
             "Installing rlock on a runner",
-            "Jenkins",
         ],
     ),
     ("README.md", &["Let deploys take turns"]),
-    ("docs/recipes/cron.md", &["Moving an existing crontab"]),
+    ("docs/recipes/flock.md", &["Coming from flock"]),
     ("docs/stores/redis.md", &["Commands by subcommand"]),
     // scripts/archive.sh, scripts/deb.sh and tests/store do the same with commands of their own.
     ("docs/install.md", &["Static binary", "Debian package"]),
@@ -60,7 +63,7 @@ const NOT_RUN: &[(&str, &[&str])] = &[
     // Run by tests/store/postgres/backups.rs.
     ("docs/stores/postgres.md", &["Restoring a whole database"]),
     // Run by scripts/guest.sh.
-    ("docs/recipes/cron.md", &["A cron job at shutdown"]),
+    ("docs/reference/processes.md", &["A cron job at shutdown"]),
     // Run by no test.
     ("docs/reference/fencing.md", &["MariaDB", "An object store", "ZooKeeper"]),
     ("benches/README.md", &["Running it"]),
@@ -159,7 +162,7 @@ fn ci_runs_the_test_command_of_the_readme() {
 #[test]
 fn the_ci_job_of_the_readme_is_the_one_that_is_tested() {
     let first = |path, heading| blocks(&read(path)).into_iter().find(|block| block.heading == heading).unwrap().text;
-    assert_eq!(first("README.md", "Let deploys take turns"), first("docs/reference/ci.md", "GitHub Actions"));
+    assert_eq!(first("README.md", "Let deploys take turns"), first("docs/recipes/github-actions.md", "GitHub Actions"));
 }
 
 #[test]

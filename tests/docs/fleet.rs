@@ -76,7 +76,7 @@ fn a_second_host_retries_and_then_no_host_runs_it_again() {
     let block = |page, heading| blocks(&read(page)).into_iter().find(|block| block.heading == heading).unwrap().text;
     let crontab = block("docs/recipes/cron.md", "The crontab");
     let without_report: String = crontab.split_inclusive('\n').filter(|line| !line.contains("job:report")).collect();
-    let table = without_report + &block("docs/reference/status.md", "Prometheus");
+    let table = without_report + &block("docs/reference/monitoring.md", "Prometheus");
     let rules = read("examples/alerts.yml");
     let dir = kit::tempdir();
     let library = kit::clock_library(dir.path());

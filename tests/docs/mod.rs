@@ -38,7 +38,7 @@ pub(crate) fn read(path: &str) -> String {
 }
 
 /// The sorted paths of the files at or below `path`, without hidden ones such as an editor's swap files.
-fn files_in(path: &str) -> Vec<String> {
+pub(crate) fn files_in(path: &str) -> Vec<String> {
     let Ok(entries) = fs::read_dir(root(path)) else { return vec![path.to_owned()] };
     let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
     let visible = names.filter(|name| !name.starts_with('.'));

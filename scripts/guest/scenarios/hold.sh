@@ -9,8 +9,8 @@ is_released() {
 
 boot_1() {
     use_redis
-    block jobs/scripts.md 'In a systemd service' | program sync-default
-    { block jobs/scripts.md 'In a systemd service' && echo 'rlock hold -u 9'; } | program sync-mixed
+    block reference/scripts.md 'In a systemd service' | program sync-default
+    { block reference/scripts.md 'In a systemd service' && echo 'rlock hold -u 9'; } | program sync-mixed
     unit default Type=oneshot WorkingDirectory=/usr/local/bin ExecStart=sync-default
     unit mixed Type=oneshot WorkingDirectory=/usr/local/bin ExecStart=sync-mixed KillMode=mixed
     unit careless Type=oneshot WorkingDirectory=/usr/local/bin ExecStart=sync-default KillMode=mixed

@@ -28,7 +28,7 @@ touch "/srv/work/started-${NAME:-$(whoami)}"
 while :; do sleep 1; done
 END
     # The second job is for another user, and has its own key.
-    block jobs/cron.md 'A cron job at shutdown' | sed -E 's/^30 2 /* * /; s/job:backup/job:cron-root --skip/' >lines
+    block reference/processes.md 'A cron job at shutdown' | sed -E 's/^30 2 /* * /; s/job:backup/job:cron-root --skip/' >lines
     sed -n '/^\*/ { s/SCOPE/& --uid=app/; s/cron-root/cron-app/; p }' lines | cat lines - >/etc/cron.d/backup
     for store in "${!URLS[@]}"; do
         cp "$DOCS/examples/backup.service" "$UNITS/on-$store.service"

@@ -1,4 +1,4 @@
-//! The model's rule for freezes, from "A maintenance window" in docs/reference/status.md.
+//! The model's rule for freezes, from "Alarms" in docs/reference/freezes.md.
 //!
 //! The model knows a job's usual deadline only as two readings, the earliest and the latest that the manual allows.
 

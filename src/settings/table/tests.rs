@@ -12,8 +12,8 @@ use crate::settings::resolve::resolve;
 fn manual() -> String {
     let mut rows = Vec::<(String, Vec<String>)>::new();
     for (scope, place) in [
-        (SettingScope::Top, "above the first table"),
-        (SettingScope::Table, "in a table"),
+        (SettingScope::Top, "above the first section"),
+        (SettingScope::Table, "in a section"),
         (SettingScope::Either, "either"),
     ] {
         for (groups, words) in [

@@ -16,7 +16,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The manual's job, with these further inputs.
 fn job(fixture: &Fixture, inputs: &[(&str, &str)]) -> Cmd {
     let inputs: Vec<_> = inputs.iter().map(|(name, value)| format!("\n      {name}: {value:?}")).collect();
-    let steps = manual::example("reference/ci.md", "The action").replace("with:", &format!("with:{}", inputs.concat()));
+    let steps = manual::example("The action").replace("with:", &format!("with:{}", inputs.concat()));
     act(fixture, &workflow(&["a"], &steps)).env("PATH", SYSTEM)
 }
 
@@ -43,7 +43,7 @@ fn inputs_are_data_and_the_label_is_the_address_of_the_run() {
     let key = &*format!(r#"-x "; {hack}; " '; {hack} #"#);
     let with_key = |key| {
         let keys = format!("{:?}", format!("job:deploy\n{key}\n"));
-        act(&fixture, &workflow(&["a"], &manual::example("reference/ci.md", "The action").replace("job:deploy", &keys)))
+        act(&fixture, &workflow(&["a"], &manual::example("The action").replace("job:deploy", &keys)))
     };
     with_key(key).done().code(0);
     let held = fixture.reports("held");
@@ -100,7 +100,7 @@ fn without_an_archive_rlock_is_built() {
 fn a_gitlab_job_fetches_the_archive() {
     let fixture = project("");
     let (archive, checksum) = release(&fixture);
-    let lines = gitlab_lines(&manual::example("reference/ci.md", "Installing rlock on a runner"));
+    let lines = gitlab_lines(&manual::example("Installing rlock on a runner"));
     let script = format!("cd project; PATH={SYSTEM}\n{lines}");
     for (checksum, code) in [("0a", 1), (&checksum, 0)] {
         let shell = manual::shell(&fixture, "bash", "").env("TEST", fixture.path(""));

@@ -9,7 +9,7 @@ use crate::cli::support::manual;
 const HEADINGS: [&str; 3] = ["GitHub Actions", "The action", "One step"];
 
 fn examples() -> impl Iterator<Item = String> {
-    let of_manual = HEADINGS.map(|heading| workflow(&["a"], &manual::example("reference/ci.md", heading)));
+    let of_manual = HEADINGS.map(|heading| workflow(&["a"], &manual::example(heading)));
     of_manual.into_iter().chain([manual::read("examples/github-actions.yml")]).inspect(|text| println!("{text}"))
 }
 
@@ -19,7 +19,7 @@ fn two_jobs_take_turns_whether_they_succeed_or_fail() {
     for heading in HEADINGS {
         for (then, code, steps) in [("sleep 0.3", 0, 2), ("false", 1, 1)] {
             let fixture = project(then);
-            act(&fixture, &workflow(&["a", "b"], &manual::example("reference/ci.md", heading))).done().code(code);
+            act(&fixture, &workflow(&["a", "b"], &manual::example(heading))).done().code(code);
             assert_eq!(fixture.lines("log"), ["./migrate.sh", "./deploy.sh"][..steps].repeat(2), "{heading}");
             promptly("the key is free", || !fixture.is_held("job:deploy"));
         }
@@ -30,8 +30,7 @@ fn two_jobs_take_turns_whether_they_succeed_or_fail() {
 #[ignore = "needs root, iproute2 and micromamba"]
 fn a_step_may_outlast_the_ttl_and_empty_the_temporary_directory() {
     let fixture = project(r#"[ $0 = ./deploy.sh ] || { find "$RUNNER_TEMP" -mindepth 1 -delete; sleep 8; }"#);
-    let steps =
-        manual::example("reference/ci.md", "GitHub Actions").replace("acquire", "acquire --follow-job --ttl 6s");
+    let steps = manual::example("GitHub Actions").replace("acquire", "acquire --follow-job --ttl 6s");
     act(&fixture, &workflow(&["a"], &steps)).done().code(0);
     assert_eq!(fixture.lines("log"), ["./migrate.sh", "./deploy.sh"]);
 }
@@ -60,9 +59,7 @@ fn a_cancel_or_the_death_of_the_runner_ends_the_wait_and_the_lock() {
 #[ignore = "needs root, iproute2 and micromamba"]
 fn the_output_of_the_action_releases_only_its_own_lock() {
     let fixture = project("rlock ttl job:db > /dev/null || echo free >> log");
-    act(&fixture, &workflow(&["a"], &manual::example("reference/ci.md", "Releasing one of several locks")))
-        .done()
-        .code(0);
+    act(&fixture, &workflow(&["a"], &manual::example("Releasing one of several locks"))).done().code(0);
     assert_eq!(fixture.lines("log"), ["./migrate.sh", "./deploy.sh", "free"]);
 }
 
@@ -70,6 +67,6 @@ fn the_output_of_the_action_releases_only_its_own_lock() {
 #[ignore = "needs root, iproute2 and micromamba"]
 fn each_job_recognises_only_its_own_lock() {
     let fixture = project("RLOCK_CLAIM= rlock run -k job:deploy true; echo $? >> codes; sleep 0.3");
-    act(&fixture, &workflow(&["a", "b"], &manual::example("reference/ci.md", "The action"))).done().code(0);
+    act(&fixture, &workflow(&["a", "b"], &manual::example("The action"))).done().code(0);
     assert_eq!(fixture.lines("codes"), ["64"; 4]);
 }

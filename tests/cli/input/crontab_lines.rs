@@ -53,7 +53,7 @@ fn a_directory_that_cannot_be_searched_is_named() {
 #[test]
 fn the_manuals_pipeline_fails_with_its_first_part_and_is_retried() {
     let fixture = Fixture::new();
-    let line = manual::example("recipes/cron.md", "Redirections and pipes");
+    let line = manual::example("Redirections and pipes");
     shell(&fixture, &format!("echo 'exit 3' > dump.sh; chmod +x dump.sh; {line}")).is(3, "");
     shell(&fixture, &format!("echo 'echo rows' > dump.sh; {line}{line}gzip -dc dump.gz")).is(0, "rows\n");
 }
@@ -95,7 +95,7 @@ fn all_help_fits_80_columns() {
 fn the_manuals_moved_entry_still_writes_its_log_and_keeps_its_stderr() {
     let fixture = Fixture::new();
     shell(&fixture, "mkdir shop; echo 'echo disk full >&2; exit 2' > shop/dump.sh; chmod +x shop/dump.sh").is(0, "");
-    let page = manual::read("docs/recipes/cron.md");
+    let page = manual::read("docs/recipes/flock.md");
     for entry in manual::blocks(&page, "crontab").into_iter().filter(|block| block.contains("/srv/shop")) {
         assert!(!entry.replace("\\%", "").contains('%'), "cron would cut {entry}");
         let line = entry.split_once("  ").unwrap().1.replace("\\%", "%");

@@ -12,7 +12,7 @@ fn each_job_gets_another_member_of_a_named_pool() {
     kit::needs!(fixture.features().slots);
     fixture.write("work", "#!/bin/sh\necho $1 >> used\nuntil [ -e done-$1 ]; do sleep 0.02; done\n");
     fixture.through("install", &["work", "migrate.sh"]).done().is(0, "");
-    let recipe = example("reference/locks.md", "A named pool");
+    let recipe = example("A named pool");
     let (list, job) = recipe.split_once('\n').unwrap();
     shell(&fixture, "sh", list).done().is(0, "");
     let start = |count: usize| {
@@ -37,7 +37,7 @@ fn waiting_until_a_key_is_free_counts_as_no_success() {
     kit::needs!(fixture.takes("-s"));
     fixture.fifo("go");
     let holder = fixture.holder("job:deploy", &["-c", "read x < go; false"]);
-    let waiter = shell(&fixture, "sh", &example("reference/locks.md", "Waiting until a key is free")).start();
+    let waiter = shell(&fixture, "sh", &example("Waiting until a key is free")).start();
     fixture.waiting("job:deploy", 1);
     fixture.go();
     holder.done().code(1);
@@ -49,7 +49,7 @@ fn waiting_until_a_key_is_free_counts_as_no_success() {
 #[test]
 fn a_hot_standby_takes_over_when_the_service_stops_or_dies() {
     let fixture = Fixture::new();
-    let unit = example("reference/locks.md", "A hot standby");
+    let unit = example("A hot standby");
     assert!(unit.lines().any(|line| line == "Restart=always"));
     let line = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();
     fixture.write("work", "#!/bin/sh\necho $$ >> pids\nexec sleep 600\n");

@@ -27,8 +27,7 @@ fn a_deleted_password_stops_neither_a_reclaim_nor_the_release() {
 #[test]
 #[ignore = "needs Redis"]
 fn the_manuals_last_step_releases_before_the_tunnel_ends() {
-    let example = manual::example("reference/ci.md", "A store behind a tunnel")
-        .replace("acquire", "acquire --follow-job --ttl 6s");
+    let example = manual::example("A store behind a tunnel").replace("acquire", "acquire --follow-job --ttl 6s");
     let steps: Vec<_> = example.lines().filter_map(|line| line.strip_prefix("  - run: ")).collect();
     for (steps, result) in [(&steps[..], "released"), (&steps[..steps.len() - 1], "lost")] {
         let fixture = Fixture::on(Server::start());

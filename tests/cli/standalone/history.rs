@@ -1,4 +1,4 @@
-//! The log where it depends on the store, `--watch`, and the examples of docs/reference/status.md.
+//! The log where it depends on the store, `--watch`, and the examples of docs/reference/monitoring.md.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -315,7 +315,7 @@ fn a_watch_without_a_terminal_prints_each_change_once_and_ends_with_its_reader()
 #[ignore = "needs Redis"]
 fn the_examples_of_the_manual_work() {
     let fixture = on_a_server();
-    let page = manual::read("docs/reference/status.md");
+    let page = manual::read("docs/reference/monitoring.md");
     let [config] = manual::blocks(&page, "toml")[..] else { panic!("a config file has no test") };
     let [export] = manual::blocks(&page, "crontab")[..] else { panic!("a crontab has no test") };
     fixture.write("config", config);

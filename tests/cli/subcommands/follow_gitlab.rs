@@ -16,8 +16,7 @@ const LIKE_SU: Runner = Runner::GitLab(Executor::LikeSu, Nesting::Subshell);
 
 /// The jobs of the manual, and then other ways to start rlock.
 fn jobs() -> Vec<String> {
-    let of_manual =
-        ["GitLab CI", "Several lines"].map(|heading| gitlab_lines(&manual::example("reference/ci.md", heading)));
+    let of_manual = ["GitLab CI", "Several lines"].map(|heading| gitlab_lines(&manual::example(heading)));
     let others = [
         "timeout 600 rlock run -k job:deploy --follow-job ./deploy.sh",
         "exec rlock run -k job:deploy --follow-job ./deploy.sh",
@@ -218,7 +217,7 @@ fn a_cancel_ends_the_wait_inside_a_script_under_every_executor() {
 #[test]
 #[ignore = "needs curl and jq"]
 fn the_manuals_guard_deploys_only_while_gitlab_says_running() {
-    let script = manual::example("reference/ci.md", "A late cancel");
+    let script = manual::example("A late cancel");
     for (response, deploys) in [
         ("HTTP/1.0 200 OK\r\n\r\n{\"status\":\"running\"}", true),
         ("HTTP/1.0 200 OK\r\n\r\n{\"status\":\"canceling\",\"pipeline\":{\"status\":\"running\"}}", false),

@@ -31,7 +31,7 @@ fn a_run_under_sudo_does_not_wait_for_its_own_job() {
 #[test]
 #[ignore = "needs root and sudo"]
 fn a_cancel_stops_the_manuals_step() {
-    let example = manual::example("reference/ci.md", "A step under sudo");
+    let example = manual::example("A step under sudo");
     let shell = example.lines().find_map(|line| line.strip_prefix("  - shell: ")).unwrap().replace("{0}", "step");
     let output = in_job(&format!(
         "echo 'sh -c \"echo \\$$ > pid; exec sleep 600\"' > step

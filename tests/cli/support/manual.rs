@@ -5,17 +5,19 @@ use std::path::Path;
 use kit::{Cmd, Fixture, TestStore};
 
 use crate::cli::program;
+use crate::docs::{files_in, markdown};
 
 /// A file of the project.
 pub(crate) fn read(path: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).expect(path)
 }
 
-/// The first code block under a heading of a page in docs/.
-pub(crate) fn example(page: &str, heading: &str) -> String {
-    let text = read(&format!("docs/{page}"));
-    let (_, section) = text.split_once(&format!("# {heading}\n")).expect(heading);
-    blocks(section, "")[0].to_owned()
+/// The first code block under a heading of the manual. Only one page may have a block under that heading.
+pub(crate) fn example(heading: &str) -> String {
+    let first_in = |path: String| markdown::blocks(&read(&path)).into_iter().find(|block| block.heading == heading);
+    let mut found: Vec<_> = files_in("docs").into_iter().filter_map(first_in).collect();
+    assert_eq!(found.len(), 1, "pages with a block under {heading}");
+    found.remove(0).text
 }
 
 /// The code blocks whose language starts with `language`.

@@ -47,7 +47,7 @@ impl Pipeline {
     }
 
     pub(crate) fn jenkins() -> Self {
-        let text = example("reference/ci.md", "Jenkins");
+        let text = example("Jenkins");
         let lines = text.lines().filter_map(|line| line.trim().strip_prefix("sh '")?.strip_suffix('\''));
         Self::ending_always("sh", &lines.collect::<Vec<_>>())
     }
@@ -72,10 +72,10 @@ impl Pipeline {
         Self { shell: "bash", steps: ["lock", "migrate", "deploy", "unlock"].into_iter().flat_map(steps).collect() }
     }
 
-    /// The script under this heading of reference/ci.md.
+    /// The script under this heading of the manual.
     pub(crate) fn script(shell: &'static str, heading: &str) -> Self {
         // Unlike a step in CI, a script gets `-e` from nobody else.
-        let script = format!("set +e\n{}", example("reference/ci.md", heading));
+        let script = format!("set +e\n{}", example(heading));
         Self { shell, steps: vec![Step { script, clean_up: String::new() }] }
     }
 

@@ -145,7 +145,7 @@ fn the_manuals_steps_name_a_job_without_a_repeat_or_an_alarm(new: fn() -> Site) 
         site.at("03-03 02:30").tick(options).is(0, "");
         let bypass = site.at("03-03 08:30").inspects_advice("bypass");
         let id = bypass.split(' ').find_map(|word| word.strip_prefix("--once=")).unwrap();
-        let mark = manual::example("reference/once.md", "Marking an ID").replace("job:backup", "job");
+        let mark = manual::example("Marking an ID").replace("job:backup", "job");
         site.enter(&mark.replace("2027-03-01", id)).is(0, "");
         let named = format!("{options} --name backup");
         site.tick(&named).is(0, "");
