@@ -6,6 +6,7 @@ mod acl;
 mod changing_stores;
 mod commands;
 mod completions;
+mod cut_the_network;
 mod examples;
 mod features;
 mod fencing;
