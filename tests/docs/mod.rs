@@ -19,6 +19,7 @@ mod man;
 pub(crate) mod markdown;
 mod options;
 mod readme;
+mod recipes;
 mod remote;
 mod shells;
 mod stores;
