@@ -1,4 +1,4 @@
-//! rlock runs a command while it holds a lock that other hosts respect:
+//! rlock runs a command while it holds a lock, on one host or across many:
 //!
 //! ```text
 //! rlock run --key job:backup --ttl 30s -- pg_dump ...

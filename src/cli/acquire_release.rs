@@ -18,12 +18,12 @@ pub struct AcquireArgs {
     pub lock: LockArgs,
     /// How long the lease lasts, 2s to 30d; required except on GitHub Actions
     ///
-    /// Nothing renews the lease between steps, so give a ttl longer than the longest time without `rlock renew` or an
-    /// `rlock run` on the key. If the script dies before it releases the lock, other runs wait until the ttl has
-    /// passed.
+    /// Nothing renews the lease in the background. Only `rlock renew`, or an `rlock run` on the key, does. So choose a
+    /// ttl longer than the longest time between those. If the script dies before it releases the lock, other runs wait
+    /// until the ttl has passed.
     ///
-    /// Without --ttl, or with --follow-job, the lock lasts as long as its job of GitHub Actions. The lease is then 30s
-    /// by default.
+    /// On GitHub Actions, without --ttl or with --follow-job, rlock renews the lease until the CI job ends. The ttl is
+    /// then 30s by default. See rlock-github-actions(7).
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub ttl: Option<String>,
     /// How to print the claim [default: word]
@@ -68,10 +68,10 @@ pub struct ReleaseArgs {
     /// The claim that acquire printed; an empty one releases nothing
     #[arg(value_hint = ValueHint::Other)]
     pub claim: OsString,
-    /// Exit 75 at once if a run has adopted the claim, and leave it held
+    /// If a run is still using the lock, exit 75 at once and leave it held
     #[arg(short, long, conflicts_with = "wait")]
     pub nonblock: bool,
-    /// Wait at most this long for the claim's runs, then exit 75 [default: forever]
+    /// Wait at most this long for the runs that use the lock, then exit 75 [default: forever]
     #[arg(short, long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub wait: Option<String>,
 }
@@ -79,14 +79,14 @@ pub struct ReleaseArgs {
 const AFTER_ACQUIRE: &str = "\
 Exit codes:
   0    the lock is held, and the claim was printed
-  64   a usage error, no --ttl, or a wait that could never end: an enclosing claim holds the key
+  64   a usage error, no --ttl, or a wait that could never end: an outer rlock holds the key
   69   the store is unreachable or failing
   70   an internal error in rlock
   71   the claim could not be printed and was released, or another system error
   75   busy (-n, -w), superseded, or removed from the queue (-E changes the code)
   77   refused by the store: login or permission
   78   bad configuration, or a store that cannot do what was asked
-  79   a key was lost before acquire was done, as during the wait for another
+  79   one key was lost before acquire had finished, as while it waited for another
   if a signal ends the wait, rlock dies of that signal
 
 Examples:
@@ -108,11 +108,11 @@ Examples:
 
 const AFTER_RELEASE: &str = concat!(
     "Exit codes:
-  0    released now or before, expired with no other holder on record, or CLAIM is empty
-  64   a usage error, a claim of a run or of another key, or a call inside a run that has adopted it",
+  0    released now or before, expired and nobody else is known to have held it, or CLAIM is empty
+  64   a usage error, a claim of a run or of another key, or a call inside a run that uses the lock",
     common_codes!(69, 70, 71),
     "
-  75   not released: a run has adopted the claim, on another host or beyond --wait
+  75   not released: a run still uses the lock, on another host or after --wait
   77   refused by the store: login or permission
   78   bad configuration, a store without acquire, or a claim from another store
   79   the lease had ended, and someone else got the key or the store cannot tell

@@ -9,23 +9,25 @@ use clap::{Args, ValueHint};
 /// Check whether the store is safe to lock with.
 ///
 /// Shows each server's round trip, clock, version, role, persistence, eviction policy and memory, and tries the
-/// permissions on a temporary key. Each finding says what is wrong, why it matters for a lock, and how to fix it. A
-/// problem puts locks at risk. A note is only information, and does not change the exit code. doctor changes no setting
-/// and no job's lock. It also reads the logs for a few seconds, to find mistakes in keys, IDs and names.
+/// permissions on a temporary key. It also reads the logs for a few seconds, to find mistakes in keys, IDs and names.
+/// doctor changes no setting and no job's lock.
+///
+/// Each finding says what is wrong, why it matters, and how to fix it. A problem puts locks at risk. A note is only
+/// information, and does not change the exit code. Nor does a finding that you --accept, although it is still shown. If
+/// the store hides facts that doctor needs, the finding is `incomplete`.
 ///
 /// Run doctor on the hosts that take locks, with their login. It reads the settings ttl, kill-after, wait-replicas and
-/// accept from the config file. An accepted finding is still shown. If the store does not reveal enough to be judged,
-/// you can accept the finding `incomplete`.
+/// accept from the config file.
 ///
-/// With --acl no server is contacted. The printed command adds to the user's permissions; for a new user of
+/// With --acl, doctor contacts no server, and prints a command that adds to a user's permissions. For a new user of
 /// Redis, append: on '>PASSWORD'
 #[derive(Debug, Args)]
 #[command(after_long_help = AFTER_DOCTOR)]
 pub struct DoctorArgs {
     /// Check the permissions for this key, even while it is held
     ///
-    /// If the key's table has a `command`, doctor also checks that this user can start it (the finding `program`), and
-    /// that only the owner of the config file can change that file (`config_writers`).
+    /// If the config file has a `command` for the key, doctor also checks that this user can start it (the finding
+    /// `program`), and that only the file's owner can change the file (`config_writers`).
     #[arg(short, long, value_name = "KEY", value_hint = ValueHint::Other)]
     pub key: Option<OsString>,
     /// Check for this lease, and print its timeline
@@ -40,7 +42,7 @@ pub struct DoctorArgs {
     /// Do not count these known findings, as in persistence,fsync
     #[arg(long, value_name = "LIST", action = clap::ArgAction::Append, value_hint = ValueHint::Other)]
     pub accept: Option<String>,
-    /// Only print the Redis command or the SQL that lets a user use the keys that match this glob
+    /// Only print the Redis command or the SQL that grants access to the keys matching this glob
     #[arg(long, value_name = "PATTERN", value_hint = ValueHint::Other, conflicts_with_all = ["key", "ttl", "kill_after", "accept"])]
     pub acl: Option<OsString>,
     /// With --acl, grant only what these subcommands need, as in run,inspect [default: all]

@@ -32,13 +32,13 @@ pub struct FenceArgs {
     /// Wait at most this long for the state file, then exit 75 [default: forever]
     #[arg(short, long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub wait: Option<String>,
-    /// Stop a command that runs under a lower token, instead of waiting for its end
+    /// Stop a command that runs under a lower token, instead of waiting for it
     #[arg(long)]
     pub evict: bool,
     /// The shell for -c, such as bash [default: /bin/sh]
     #[arg(long = "shell", value_name = "PATH", value_hint = ValueHint::CommandName)]
     pub shell_path: Option<OsString>,
-    /// Run this string with the shell
+    /// Run this shell command
     #[arg(short = 'c', value_name = "STRING", conflicts_with = "command", value_hint = ValueHint::CommandString)]
     pub shell: Option<OsString>,
     /// The command and its arguments, passed verbatim

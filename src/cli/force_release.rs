@@ -18,7 +18,7 @@ pub struct ForceRelease {
     /// Act only on this holding or waiting claim, as shown by `inspect`; with ID@KEY, KEY may be left out
     #[arg(long, value_name = "CLAIM", value_hint = ValueHint::Other)]
     pub claim: Option<String>,
-    /// Why; shown to the holder or the waiter, and kept in the log, up to 256 bytes
+    /// Your reason, for the holder or waiter and for the log; up to 256 bytes
     #[arg(long, value_name = "TEXT", value_hint = ValueHint::Other)]
     pub reason: Option<OsString>,
     /// A note shown next to your user and host
@@ -42,7 +42,7 @@ const AFTER_FORCE_RELEASE: &str = concat!(
   64   a usage error, a pattern in place of a key, or no terminal to confirm on: use --yes",
     common_codes!(69, 70, 71),
     "
-  75   the holder was told to stop, but still had the key when the wait ended
+  75   the lock was revoked, but its holder still had the key when the wait ended
   77   refused by the store: login or permission
   78   bad configuration
 

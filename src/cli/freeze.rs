@@ -12,13 +12,16 @@ use super::common_codes::common_codes;
 #[derive(Debug, Args)]
 #[command(after_long_help = AFTER_FREEZE)]
 pub struct FreezeArgs {
-    /// The keys, or globs for the jobs on record: * ? [a-z]
+    /// The keys, or globs that match the keys of known jobs: * ? [a-z]
     #[arg(value_name = "PATTERN", required = true, value_hint = ValueHint::Other)]
     pub patterns: Vec<OsString>,
     /// How long the keys stay frozen after this command has returned, 2s to 30d
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub r#for: String,
-    /// Why; shown by status and inspect, and to runs that wait
+    /// Why the keys are frozen, for `inspect` and `status`
+    ///
+    /// `inspect` shows the reason of every freeze. If a key has several, `status` and the runs that find it frozen show
+    /// only the reason of the one that ends last. A run with --skip prints nothing.
     #[arg(long, value_name = "TEXT", value_hint = ValueHint::Other)]
     pub reason: Option<OsString>,
     /// Wait at most this long for running commands, then undo and exit 75 [default: forever]
@@ -47,7 +50,7 @@ pub struct UnfreezeArgs {
     /// The keys, or globs: * ? [a-z]
     #[arg(value_name = "PATTERN", required = true, value_hint = ValueHint::Other)]
     pub patterns: Vec<OsString>,
-    /// End every freeze of these keys, whoever has made it
+    /// End every freeze of these keys, whoever made it
     #[arg(long)]
     pub all: bool,
 }
@@ -56,7 +59,7 @@ const AFTER_FREEZE: &str = concat!(
     "Exit codes:
   0    every key is frozen
   1    a pattern matches no job, so nothing was frozen
-  64   a usage error, or a key that an enclosing run holds; without -w, also a hot standby's",
+  64   a usage error, or a key is held by an outer run or (without -w) by a hot standby",
     common_codes!(69, 70, 71),
     "
   75   undone: --wait ran out, somebody ended the waiting freeze, or a key has too many freezes
@@ -72,7 +75,7 @@ Examples:
 const AFTER_UNFREEZE: &str = concat!(
     "Exit codes:
   0    each argument has ended a freeze; any that remain are named
-  1    an argument has found nothing to end, as after its freeze has expired
+  1    an argument matched no freeze, perhaps because that has expired
   64   a usage error, or a call inside a run under the freeze",
     common_codes!(69, 70, 71, 77),
     "

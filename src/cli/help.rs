@@ -23,9 +23,9 @@ const SUMMARIES: [(&str, &str); 19] = [
     ("    --url <URL>", "The store [default: local:] [env: RLOCK_URL]"),
     ("    --config <FILE>", "The config file [env: RLOCK_CONFIG]"),
     ("    --store-timeout <DUR>", "Exit 69 if the store is silent for this long"),
-    ("    --recovery-grace <DUR>", "Wait after a restart [env: RLOCK_RECOVERY_GRACE]"),
+    ("    --recovery-grace <DUR>", "Pause after a failover [env: RLOCK_RECOVERY_GRACE]"),
     ("    --password-file <FILE>", "Read the password from this file"),
-    ("    --password-command <CMD>", "Get the password from this shell line"),
+    ("    --password-command <CMD>", "Get the password from this shell command"),
     ("    --tls-ca <FILE>", "Trust only the certificates in this file"),
     ("    --tls-cert <FILE>", "Present this client certificate"),
     ("    --tls-key <FILE>", "The client certificate's key"),
@@ -36,10 +36,13 @@ const SUMMARIES: [(&str, &str); 19] = [
     ("    --json", "Print JSON instead of a table"),
     ("-q, --quiet...", "Print fewer messages; -qq prints fewer still"),
     ("-v, --verbose", "Also report events such as failed renewals"),
-    ("    --trace", "Print each step to stderr [env: RLOCK_TRACE]"),
+    ("    --trace", "Trace what rlock does [env: RLOCK_TRACE]"),
     ("-h, --help", "Print help"),
     ("-V, --version", "Print version"),
 ];
+
+/// How the global options begin that `rlock -h` leaves to `rlock --help`.
+const RARE: [&str; 2] = ["--tls-", "--log-"];
 
 /// The options that reach the store, besides `--url`. Only `--help` shows them.
 const STORE: &[&str] = &[
@@ -73,18 +76,17 @@ const EVERYDAY: &[&str] = &[
     "expect",
     "overdue_after",
     "keep_stderr",
-    "dry_run",
-    "follow_job",
     "shared",
     "permits",
+    "dry_run",
+    "follow_job",
     "format",
     "unlock",
     "shell",
+    "shell_path",
     "trace",
     "url",
 ];
-/// The everyday options for which `run -h` has no room.
-const BEYOND_RUNS_SCREEN: [&str; 3] = ["follow_job", "shared", "permits"];
 /// How many examples `-h` shows.
 const FIRST_EXAMPLES: usize = 3;
 
@@ -101,7 +103,6 @@ const LOCKING_SECTIONS: &[HelpSection] = &[
     (
         Some("Command options"),
         &[
-            "shell_path",
             "success_codes",
             "hold_at_least",
             "leave_running",
@@ -133,9 +134,18 @@ pub(super) fn group_subcommands(command: Command) -> Command {
         lines.extend(subcommands.map(|it| format!("  {:<15}{}", it.get_name(), text(it.get_about()))));
         lines.push(String::new());
     }
-    lines.push("Global options:".into());
-    lines.extend(SUMMARIES.map(|(option, summary)| format!("  {option:<30}{summary}")));
-    command.help_template(TEMPLATE.replace("{all-args}", &lines.join("\n")))
+    // Both forms of the help have one template, so the options go into the slot that can differ.
+    let closing = text(command.get_after_help());
+    let short = format!("Global options (--help adds those for TLS and the log):\n{}\n{closing}", summaries(&RARE));
+    let long = format!("Global options:\n{}\n{closing}", summaries(&[]));
+    command.help_template(TEMPLATE.replace("{all-args}", lines.join("\n").trim_end())).after_help(short).after_long_help(long)
+}
+
+/// A line for each global option, except for those that begin with one of `omitted`.
+fn summaries(omitted: &[&str]) -> String {
+    let is_shown = |option: &str| !omitted.iter().any(|start| option.trim_start().starts_with(start));
+    let shown = SUMMARIES.iter().filter(|(option, _)| is_shown(option));
+    shown.map(|(option, summary)| format!("  {option:<30}{summary}\n")).collect::<Vec<_>>().concat()
 }
 
 /// Defers the help layout until clap builds `subcommand`, so that only the subcommand in use is laid out.
@@ -152,10 +162,10 @@ fn lay_out(subcommand: Command) -> Command {
         "completions" => subcommand,
         _ => in_sections(subcommand, OTHER_SECTIONS),
     };
-    // `-h` fits on one screen, so it has only the first section.
+    // `-h` has only the first section. A run follows a CI job by default, so it rarely needs that option.
     with_examples_first(subcommand).mut_args(|arg| {
-        let is_beyond = name == "run" && BEYOND_RUNS_SCREEN.contains(&arg.get_id().as_str());
-        let is_hidden = is_beyond || arg.get_help_heading().is_some();
+        let is_rare = name == "run" && arg.get_id() == "follow_job";
+        let is_hidden = is_rare || arg.get_help_heading().is_some();
         arg.hide_short_help(is_hidden)
     })
 }
@@ -169,7 +179,7 @@ fn adapt_global(subcommand: &str, arg: Arg) -> Arg {
         return arg.hide(true);
     }
     let help = match (id, subcommand) {
-        ("url", _) => "The store; see rlock run --help",
+        ("url", _) => "The store, such as redis://db1; see rlock run --help",
         ("json", "acquire" | "hold") => "Same as --format json",
         ("json", "status" | "inspect" | "ttl" | "check" | "force-release") => "Print one JSON object per key",
         ("json", "renew" | "release") => "Print one JSON object per claim",
@@ -184,7 +194,7 @@ fn adapt_global(subcommand: &str, arg: Arg) -> Arg {
         ("quiet", "unfreeze") => "Name only the freezes that remain, or that were not your own",
         ("quiet", "retire") => "Do not name what was retired or dismissed",
         ("quiet", "export") => "Print only errors on stderr, as for a backup from cron",
-        ("quiet", "init") => "Do not say that the tables were created",
+        ("quiet", "init") => "Do not say that the database tables were created",
         ("quiet", "import") => "Print neither the progress nor the summary",
         ("verbose", "export" | "import") => "Name every key that a message is about",
         ("verbose", "inspect") => "Also show what only this kind of store has",

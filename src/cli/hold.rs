@@ -26,7 +26,7 @@ pub(crate) struct HoldArgs {
     /// minute. --wait changes this limit.
     #[arg(short, long)]
     pub(crate) unlock: bool,
-    /// Frees a dead host's lock; does not limit the script [default: 30s]
+    /// How soon a dead host's lock is freed; does not limit the script [default: 30s]
     ///
     /// The ttl is the length of the lease, from 2s to 24h.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
@@ -63,7 +63,7 @@ pub(crate) struct HoldArgs {
     /// Append the outcome as one line of JSON to a file, when the lock ends
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub(crate) report: Option<OsString>,
-    /// If the lock is busy and has been held for longer than this, say so even with -qq
+    /// Warn if the lock has been held for longer than this, even with -qq
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub(crate) warn_held: Option<String>,
     /// Exit 75 at once if more than N are already waiting
@@ -71,10 +71,10 @@ pub(crate) struct HoldArgs {
     pub(crate) max_queue: Option<String>,
     /// Do not stop the script when the background rlock gets TERM, INT, HUP or QUIT
     ///
-    /// Use this if the sender signals the script itself. rlock notices that if the sender is systemd or another rlock.
+    /// Use this if whatever signals rlock also signals the script. You do not need it under systemd or another rlock.
     #[arg(long)]
     pub(crate) no_forward: bool,
-    /// The number of a descriptor that the script has opened
+    /// A file descriptor that the script has opened, such as 9
     #[arg(value_name = "FD", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub(crate) fd: OsString,
 }

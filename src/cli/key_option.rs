@@ -23,7 +23,7 @@ pub(super) fn add(subcommand: Command) -> Command {
         .value_parser(value_parser!(OsString))
         .action(ArgAction::Append)
         .display_order(0)
-        .help("Same as giving KEY");
+        .help("Same as the argument KEY");
     subcommand.arg(option).mut_arg(OPERANDS, |operands| {
         if needs_key { operands.required(false).required_unless_present(OPTION) } else { operands }
     })

@@ -10,10 +10,11 @@ use clap::{Args, ValueHint};
 /// Which lock to take, and how long to wait for it.
 #[derive(Debug, Args)]
 pub struct LockArgs {
-    /// The key to lock: 1 to 512 bytes of text; repeat to lock several
+    /// The name of the lock, such as job:backup; repeat to lock several
     ///
-    /// rlock takes up to 64 keys in sorted order, so two runs cannot deadlock. It gets either all the keys or no key.
-    /// --wait limits the total time for all keys. If one key is lost, the whole lock counts as lost.
+    /// A key is 1 to 512 bytes of text. With several keys (up to 64), rlock gets all or none, and takes them in sorted
+    /// order so that two runs cannot deadlock. --wait limits the total time for all keys. If one key is lost, the whole
+    /// lock counts as lost.
     #[arg(short, long = "key", value_name = "KEY", required = true, value_hint = ValueHint::Other)]
     pub keys: Vec<OsString>,
     /// Do not wait: exit 75 if the lock is held
@@ -26,8 +27,8 @@ pub struct LockArgs {
     pub wait: Option<String>,
     /// How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]
     ///
-    /// The interval must be at least 1s. The first line always comes after a second, and -q suppresses all these lines.
-    /// Use this if your CI system ends a CI job that prints nothing for a while.
+    /// Use this if your CI system ends a CI job that prints nothing for a while. The interval must be at least 1s. The
+    /// first message always comes after a second, and -q suppresses them all.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub wait_log: Option<String>,
     /// Take an exclusive lock (the default)
@@ -39,19 +40,19 @@ pub struct LockArgs {
     /// runs get no fencing token.
     #[arg(short, long, conflicts_with = "permits")]
     pub shared: bool,
-    /// Let at most N hold the key at once, this run included
+    /// Let up to N runs hold the key at once
     ///
-    /// If holders give different numbers, the smallest number applies. If N is 1, the lock is exclusive. If N is
-    /// greater, the run gets no fencing token. If the store has slots, RLOCK_SLOT has the lowest number from 1 to N
-    /// that no other holder has.
+    /// If the holders disagree on N, the smallest applies. With an N above 1, the run gets no fencing token. On most
+    /// stores it gets RLOCK_SLOT instead: the lowest number from 1 to N that no other holder has. See rlock-locks(7).
     #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub permits: Option<String>,
-    /// Displace earlier waiters that have this option too; with =N, the highest build number wins
+    /// Replace earlier waiters that have this option too; with =N, the highest build number wins
     ///
-    /// A displaced run exits 75 at once, and names the run that replaces it. Holders, and waiters without this option,
-    /// are never displaced. If a run with a higher N waits for the key, holds it or has held it, this run exits 75 too.
-    /// If two runs have equal numbers, or only one of them has a number, both stay in the queue. See "The newest deploy
-    /// wins" in rlock-locks(7).
+    /// Use this for deploys, where only the newest matters. A run that is replaced exits 75 at once, and names its
+    /// successor. A holder is never replaced, and nor is a waiter without this option.
+    ///
+    /// With =N, this run exits 75 if a run with a higher N is waiting for the key, holds it, or has held it. If two
+    /// runs have the same number, or only one has a number, both stay in the queue. See rlock-locks(7).
     #[arg(long, value_name = "N", num_args = 0..=1, require_equals = true, value_hint = ValueHint::Other)]
     pub supersede: Option<Option<String>>,
     /// Go to the head of the queue, behind only earlier waiters that have this option too
@@ -59,32 +60,30 @@ pub struct LockArgs {
     /// The holder is not disturbed. Use this for an urgent run.
     #[arg(long)]
     pub next: bool,
-    /// The exit code when the lock is busy; only `run` takes 0 [default: 75]
+    /// The exit code when the lock is busy; only `run` allows 0 [default: 75]
     #[arg(short = 'E', long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub conflict_exit_code: Option<String>,
-    /// Treat an enclosing rlock's claim like any other holder
+    /// Wait for the lock even if an outer rlock holds it
     ///
-    /// By default, if RLOCK_CLAIM names a claim on the same key, a run adopts this claim: it works under the existing
-    /// lock, and takes turns with the other runs that do. If the run would wait forever for an enclosing rlock, it is
-    /// refused. If the claim of an `acquire` or a freeze has expired, or was ended by force or from elsewhere, the run
-    /// exits 79. This option turns these rules off.
+    /// By default, a run inside another rlock on the same key (or after `acquire` or `freeze`, with their claim in
+    /// RLOCK_CLAIM) uses that outer lock, and takes turns with other runs that do. It exits 64 if it would wait forever
+    /// for the outer rlock. It exits 79 if the lock of the `acquire` or `freeze` has expired, or was ended by force or
+    /// from elsewhere. This option turns all of that off. See rlock-locks(7).
     #[arg(long)]
     pub no_reenter: bool,
-    /// End the wait and the lock with the CI job, even in the background
+    /// Stop waiting and release the lock when the CI job ends
     ///
-    /// By default, `run` and `hold` act as on TERM when a CI job that has them in its foreground ends or is cancelled.
-    /// On GitHub Actions, `acquire` without --ttl leaves a process that renews the lease, stops the running steps if
-    /// the lease is lost, and releases the lock at the end of the job. With this option, rlock exits 64 where it cannot
-    /// follow the job, as `acquire` cannot on Gitea.
+    /// Without this option, `run` and `hold` already do so while they are in the foreground of a CI job, and so does
+    /// `acquire` without --ttl on GitHub Actions. Pass it for an rlock in the background, or for `acquire --ttl`. Where
+    /// rlock cannot follow the CI job, this option makes it exit 64.
     ///
     /// RLOCK_FOLLOW_JOB=true, or `follow-job = true` in the config file, turns the option on wherever it can work,
-    /// except for `acquire --ttl`. With `false`, only the option follows a job. See rlock-ci(7).
+    /// except for `acquire --ttl`. With `false`, rlock follows a CI job only if you pass the option. See rlock-ci(7).
     #[arg(long)]
     pub(crate) follow_job: bool,
     /// A note shown next to the holder
     ///
-    /// rlock usually keeps up to 512 bytes of the note, and `inspect` shows all that was kept. If the note was cut, it
-    /// ends in an ellipsis.
+    /// `inspect` shows the whole note. One that is too long (usually over 512 bytes) is cut, and ends in an ellipsis.
     #[arg(long, value_name = "TEXT", value_hint = ValueHint::Other)]
     pub label: Option<OsString>,
     /// Ignore these settings of the config file, as in --unset once-per,skip

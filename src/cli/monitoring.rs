@@ -13,26 +13,26 @@ use super::common_codes::common_codes;
 pub enum MonitorArgs {
     /// Show the state of every job, problems first.
     ///
-    /// A job is the work that is run again and again under a key. Each --name has a line of its own, in which DETAIL
-    /// begins with the name. The runs without a name share a line. These states are problems:
+    /// A job is the recurring work under a key. Each --name has its own row, in which DETAIL begins with the name. The
+    /// runs without a name share a row. These states are problems:
     ///
     /// failing: the job has failed and has not succeeded since, or it keeps failing on one host.
     ///
-    /// stuck: a run has held the key for longer than its --warn-held. Without that option: it blocks others, and has
-    /// held for over an hour and ten times the job's longest success.
+    /// stuck: a run has held the key for longer than its --warn-held, or has blocked others for much longer than the
+    /// job usually takes.
     ///
     /// overdue: the job has not succeeded in the time that --expect, --once-per or --overdue-after allows.
     ///
-    /// missing: the config file expects the job, but no run is on record.
+    /// missing: the config file expects the job, but the log has no run of it.
     ///
-    /// misconfigured: rlock refuses the job's runs because of a mistake in the config file, or a damaged record.
-    /// In the row *, the store cannot log.
+    /// misconfigured: rlock refuses the job's runs because of a mistake in the config file, or damaged data in the
+    /// store. A row with the key * means that the store cannot write its log.
     ///
     /// RECENT shows the last ten runs: a check mark or + for a success, a cross or x for a failure, and a dot for a
-    /// lock that was released.
+    /// lock that was released without an exit code, as after `acquire`.
     ///
-    /// Advice on each problem follows the table, on stderr. At a terminal, it is left out if the screen is too small
-    /// for both, unless you name a key.
+    /// Advice on each problem follows the table, on stderr. If a terminal is too small for both, pass a key to see its
+    /// advice. For how each state is decided, see rlock-status(7).
     #[command(after_long_help = AFTER_STATUS)]
     Status {
         /// Include only these keys, or those that match these globs: * ? [a-z]
@@ -44,11 +44,11 @@ pub enum MonitorArgs {
     },
     /// Show what happened to a key.
     ///
-    /// Prints the key's log, oldest first and in the local time zone: grants, how each run ended, losses, and who
-    /// force-released whom. The logs of several keys are merged. The last failure stays in the log until a success has
-    /// followed.
+    /// Prints the key's log, oldest first and in the local time zone: who got the lock, how each run ended, and who
+    /// lost the lock or force-released it. The logs of several keys are merged. The last failure stays in the log until
+    /// a success follows.
     ///
-    /// A PATTERN that is the exact name of a key on record means only that key.
+    /// If a known key is spelled exactly like PATTERN, only that key is shown, even if it contains * or ?.
     #[command(after_long_help = AFTER_HISTORY)]
     History {
         /// Include only these keys, or those that match these globs: * ? [a-z]
@@ -75,10 +75,11 @@ pub enum MonitorArgs {
     /// Counts the runs in each key's log by result, and shows how long they held and waited. A run counts only after it
     /// has ended. To see the runs that still hold or wait, use rlock list.
     ///
-    /// OVER is how far back the data goes. SHARE is the part of that time in which the counted runs held the key. CUT
-    /// counts the earlier runs that were removed from the log because of --log-entries or --log-max-age. DONE counts
-    /// the runs that were skipped because their ID of --once was already done. TIMEOUTS counts the runs in BUSY that
-    /// waited and then gave up.
+    /// BUSY counts the runs that did not get the lock, and GAVE UP those among them whose --wait ran out. ALREADY DONE
+    /// counts the runs that --once or --once-per skipped. TRIMMED counts older runs that are no longer in the log,
+    /// because of --log-entries or --log-max-age.
+    ///
+    /// SPAN is how far back the log goes, and IN USE is the part of that time in which the counted runs held the key.
     #[command(after_long_help = AFTER_STATS)]
     Stats {
         /// Include only these keys, or those that match these globs: * ? [a-z]
@@ -108,13 +109,12 @@ pub enum MonitorArgs {
     },
     /// Stop expecting a job, or dismiss a failure.
     ///
-    /// Without options, no job of the key is overdue or failing any more. The lock, tokens, done IDs and log stay as
-    /// they are. After its next run that is not skipped, a job appears in the status again.
+    /// Without options, this retires every job of the key: it is no longer overdue or failing, and `status` hides it
+    /// until its next run that is not skipped. The lock, its tokens, the IDs of --once and the log stay as they are. To
+    /// end only one problem, use the options that `rlock status` prints for it.
     ///
-    /// A glob passes over the keys that have nothing to end. A PATTERN that is the exact name of a key on record, or in
-    /// the config file, means only that key. Each change is named on stderr.
-    ///
-    /// For each failure and each overdue job, `rlock status` prints the options that end only this problem.
+    /// A glob leaves out the keys that have nothing to end. If a known key is spelled exactly like PATTERN, only that
+    /// key is meant. Each change is reported on stderr. See rlock-status(7).
     #[command(after_long_help = AFTER_RETIRE)]
     Retire {
         /// The keys, or globs that match them: * ? [a-z]
@@ -126,7 +126,7 @@ pub enum MonitorArgs {
         /// Retire only this job of the key: NAME, NAME@SCHEDULE, or @SCHEDULE if it has no name
         #[arg(long, value_name = "JOB", display_order = 1, value_hint = ValueHint::Other)]
         job: Option<OsString>,
-        /// Dismiss only the failures on this host, of all jobs or of --job; the expectations stay
+        /// Dismiss only the failures on this host, of all jobs or of --job, and still expect the next run
         #[arg(long, value_name = "HOST", display_order = 2, value_hint = ValueHint::Other)]
         host: Option<OsString>,
         /// Dismiss the failures and missed runs so far, of all jobs or of --job, and expect the next run
@@ -145,16 +145,20 @@ pub struct CheckArgs {
     /// Check only the job that has this --name
     #[arg(long, value_name = "NAME", value_hint = ValueHint::Other, conflicts_with = "shared")]
     pub name: Option<OsString>,
-    /// Fail unless a run has succeeded within this time, and so has each job that is failing or overdue
+    /// Fail unless a run has succeeded within this time
+    ///
+    /// If a job on the key is failing or overdue, it needs a success of its own within this time.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub max_age: Option<String>,
-    /// Apply --max-age to the shared runs, which otherwise count only on a key without other runs
+    /// Apply --max-age to the shared runs
+    ///
+    /// Without this option, shared runs count only if the key has no other runs.
     #[arg(long)]
     pub shared: bool,
-    /// Fail if a holder has had the key for longer than this, or if no run is on record
+    /// Fail if a holder has had the key for longer than this, or if the log has no run
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub max_held: Option<String>,
-    /// Fail if more than N are waiting, or if no run is on record
+    /// Fail if more than N are waiting, or if the log has no run
     #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub max_queue: Option<String>,
 }
@@ -207,7 +211,7 @@ Exit codes:
   70   unknown: an internal error in rlock
   71   unknown: the operating system refused something that rlock needs
   77   unknown: refused by the store
-  78   unknown: bad configuration, or the store does not keep what is checked, or not that long
+  78   unknown: bad configuration, or the store does not keep the data to check (for long enough)
 
 Examples:
   rlock check
@@ -218,7 +222,7 @@ Examples:
 const AFTER_STATUS: &str = concat!(
     "Exit codes:
   0    no job has a problem
-  1    at least one has, or there is no job, or none for one of the patterns",
+  1    a job has a problem, there are no jobs, or a pattern matches no job",
     common_codes!(64, 69, 70, 71, 77),
     "
   78   bad configuration, or a log that is turned off, or a damaged log or record

@@ -16,73 +16,77 @@ pub struct RunArgs {
     /// Which lock to take.
     #[command(flatten)]
     pub lock: LockArgs,
-    /// Frees a dead host's lock; does not limit the command [default: 30s]
+    /// How soon a dead host's lock is freed; does not limit the command [default: 30s]
     ///
-    /// The ttl is the length of the lease, from 2s to 24h, and rlock renews the lease every third of it. The ttl limits
-    /// how long other runs wait if this host dies, and how long the store can be down before the command is stopped.
-    /// Use 5s or more. If the command has thousands of processes, or hundreds of busy processes, killing it takes
-    /// longer, so use 30s or more. If KILL came too late, rlock says so.
+    /// The ttl is the length of the lease, from 2s to 24h. rlock renews the lease every third of the ttl, for as long
+    /// as the command runs. A short ttl frees the lock sooner if this host dies. A long one lets the command survive a
+    /// longer outage of the store.
+    ///
+    /// Use 5s or more. Use 30s or more if the command has thousands of processes, or hundreds of busy ones, since
+    /// killing them takes time. See rlock-configuration(7).
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub ttl: Option<String>,
-    /// Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0
+    /// Exit 0 silently if the lock is held, for cron
+    ///
+    /// This is the same as -n -qq -E 0.
     #[arg(long, conflicts_with_all = ["wait", "conflict_exit_code"])]
     pub skip: bool,
     /// Only say whether the command would start, and why
     ///
-    /// rlock starts nothing, takes no lock and writes nothing, so a login that may only read is enough. It exits 0 if
-    /// the command would start now, and 1 if the run would wait, skip or give up. A run that would be refused gets its
-    /// real message and exit code. With --json, the verdict is one JSON object.
+    /// rlock starts nothing, takes no lock and writes nothing, so a read-only login is enough. It exits 0 if the
+    /// command would start now, and 1 if the run would wait, skip or give up. A run that would be refused gets its real
+    /// message and exit code. With --json, the verdict is one JSON object.
     #[arg(long)]
     pub dry_run: bool,
     /// Succeed once for this ID, such as a commit
     ///
-    /// If the job has already succeeded for this ID, rlock exits 0 without taking the lock or starting the command.
-    /// Runs belong to the same job if they have the same keys and the same --name. The lock must be exclusive.
+    /// When the command exits 0 and was not interrupted by a signal, rlock records the ID as done. A later run with
+    /// that ID exits 0 without taking the lock or starting the command. IDs are shared by all runs that have the same
+    /// keys and the same --name.
     ///
-    /// If the command exits with 0 and was not told to stop, rlock records the ID as done. The command gets the ID in
-    /// RLOCK_ONCE. An ID has 1 to 256 bytes. See rlock-once(7).
+    /// An ID has 1 to 256 bytes, and the command gets it in RLOCK_ONCE. The lock must be exclusive. See rlock-once(7).
     #[arg(long, value_name = "ID", conflicts_with = "once_per", value_hint = ValueHint::Other)]
     pub once: Option<OsString>,
     /// Succeed once per hour, day, week, month, DUR or cron time, on any host
     ///
-    /// This is --once with the current period as the ID. The period comes from this host's clock when rlock starts.
-    /// Day, ISO week and month are those of the local calendar. Hours and durations (1s to 200d) count from 1970-01-01
-    /// 00:00 UTC. With a cron expression of five fields, such as '30 2 * * 1-5', a period lasts from one scheduled time
-    /// to the next, in local time. An expression that is new to the job does not catch up a time that is over 30 minutes
-    /// past, unless that work is owed.
+    /// This is --once with the current period as the ID, by this host's clock when rlock starts. Days, weeks and months
+    /// follow the local calendar. Hours and durations (1s to 200d) count from 1970-01-01 00:00 UTC. With a cron
+    /// expression, such as '30 2 * * 1-5', a period lasts from one scheduled time to the next, in local time.
+    ///
+    /// Like cron, rlock does not catch up on a time that was long past when you added the expression. See
+    /// rlock-once(7).
     #[arg(long, value_name = "PERIOD", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub once_per: Option<String>,
-    /// Name the job, to tell it from others on its keys
+    /// Name the job, if several jobs share a key
     ///
-    /// `status` judges each name separately, and keeps track of it if you edit its schedule and command. With --once or
-    /// --once-per, each name has its own IDs, so a job that gets a new name may run again (see rlock-once(7), Naming a
-    /// job). A name has 1 to 64 bytes.
+    /// `status` judges each name separately, and still recognises the job after you edit its schedule or command. With
+    /// --once or --once-per, each name has its own IDs, so a job that gets a new name may run again. A name has 1 to 64
+    /// bytes. See rlock-once(7).
     #[arg(long = "name", visible_alias = "once-name", value_name = "NAME", value_hint = ValueHint::Other)]
     pub once_name: Option<OsString>,
-    /// Start the command at most N times for one ID, then end as if the lock were busy [default: no limit]
+    /// Start the command at most N times for one ID or period [default: no limit]
+    ///
+    /// Further runs end as if the lock were busy.
     #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub attempts: Option<String>,
-    /// Forget the success and the attempts of this ID, and run it
+    /// Run this ID or period again: forget its success and its attempts
     ///
-    /// With --supersede=N, no higher build number displaces this run, so you can use it for a rollback. When the run
-    /// gets the lock, N replaces the highest build number on record.
+    /// With --supersede=N, this is a rollback: the run is not replaced by a higher build number, and once it has the
+    /// lock, N counts as the highest.
     #[arg(long)]
     pub again: bool,
     /// Expect a success this often, or at cron times [default: by --once-per]
     ///
-    /// A duration can be from 1s to a year. If the job has no success for this long, it is overdue, so include the time
-    /// that the command takes. The store keeps the expectation for `status`, `check` and `metrics` on every host.
-    /// Removing this option does not end the expectation. To end it, use `rlock retire`.
+    /// A job that has no success in this time is overdue in `status`, `check` and `metrics`, on every host. A duration
+    /// can be from 1s to a year, and must include the time that the command takes. The store remembers the expectation
+    /// even if you remove this option. To end it, use `rlock retire`. See rlock-status(7).
     #[arg(long, value_name = "DUR|CRON", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub expect: Option<String>,
-    /// Let status report a due job that has no success after this long
+    /// Report the job as overdue if it has no success this long after it was due
     ///
-    /// The time counts from a scheduled time or the start of a period, and can be from 1s to a year. The option needs
-    /// --once-per, or an --expect with a cron expression or a period such as day.
-    ///
-    /// Without this option, two rules apply. If a job has a cron expression, last started on time and is not running,
-    /// it is overdue an hour after its next scheduled time. Any other job is overdue after a whole period without a
-    /// success.
+    /// The time counts from the scheduled time or the start of the period, and can be from 1s to a year. The option
+    /// needs --once-per, or an --expect with a cron expression or a period such as day. Without it, a job may be a
+    /// whole period late before it is overdue. See rlock-status(7).
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub overdue_after: Option<String>,
     /// Count these exit codes of the command as 0, as in 24 or 1,100-127
@@ -98,8 +102,7 @@ pub struct RunArgs {
     /// Kill a command that has been paused for this long, 1s to 24h [default: 1h]
     ///
     /// With --on-lost pause, the command resumes when the store answers again, unless another run has taken the lock.
-    /// The command's connections and transactions stay open meanwhile; see "Pausing during an outage" in
-    /// rlock-fencing(7).
+    /// The command's connections and transactions stay open meanwhile. See rlock-fencing(7).
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub pause_at_most: Option<String>,
     /// The signal that --on-lost terminate sends first [default: TERM]
@@ -119,26 +122,28 @@ pub struct RunArgs {
     pub max_runtime: Option<String>,
     /// Keep the lock this long after the command starts, even if it exits sooner [default: 0]
     ///
-    /// rlock exits when the command exits. The key stays held until the time is over, even if the command has failed.
-    /// Use this to keep a minimum time between the starts of two runs. For one success in each period, use --once-per.
+    /// Use this to keep a minimum time between the starts of two runs. rlock still exits when the command does, but the
+    /// key stays held, even if the command has failed. For one success in each period, use --once-per.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub hold_at_least: Option<String>,
     /// Hold the lock until every process that the command started has ended, even a daemon
     ///
-    /// rlock then also waits if the first process has failed, and exits with that process's code. A lost lease,
-    /// --max-runtime, TERM, INT, HUP and QUIT stop them all.
+    /// rlock waits even if the command's first process has failed, and then exits with that process's code. All the
+    /// processes are stopped if the lease is lost, if --max-runtime runs out, or if rlock gets TERM, INT, HUP or QUIT.
+    /// See rlock-processes(7).
     #[arg(long)]
     pub hold_tree: bool,
-    /// End the run with the command's first process, and let the others run on without the lock
+    /// Release the lock when the command's first process exits, and leave the others running
     ///
-    /// By default rlock waits for the command's background processes, but for only 30s if the first process has failed.
-    /// Only daemons run on, such as those that listen on a socket or were started with setsid -f.
+    /// By default, rlock holds the lock until the command's background processes have ended (for at most 30s if the
+    /// first process has failed). It does not wait for daemons, such as processes that listen on a socket or were
+    /// started with setsid -f. See rlock-processes(7).
     #[arg(long, conflicts_with = "hold_tree")]
     pub leave_running: bool,
-    /// Act as on TERM when the process that started rlock dies
+    /// Stop when the process that started rlock dies
     ///
-    /// A waiting rlock leaves the queue. A running command gets TERM, even with --no-forward. If rlock was started with
-    /// TERM ignored, the command gets KILL instead. Only the direct parent counts.
+    /// A waiting rlock leaves the queue. A running command gets TERM, even with --no-forward, or KILL if rlock was
+    /// started with TERM ignored. Only the direct parent counts.
     #[arg(long)]
     pub die_with_parent: bool,
     /// Sleep for a random time up to this long before requesting the lock [default: 0]
@@ -146,11 +151,11 @@ pub struct RunArgs {
     pub jitter: Option<String>,
     /// Require this many replicas to acknowledge the lock, or exit 69
     ///
-    /// Redis only. A renewal counts only if enough replicas acknowledge it in time; otherwise the command is stopped
-    /// before the lease expires. This makes losing a lock in a failover less likely, but not impossible.
+    /// Redis only. This makes losing a lock in a failover less likely, but not impossible. If too few replicas
+    /// acknowledge a renewal in time, rlock stops the command before the lease expires.
     ///
-    /// Under Sentinel and in a cluster, rlock confirms that a master has not been cut off, even without this option.
-    /// The value 0 turns this confirmation off, and then two commands can run at once in a network partition. See
+    /// Under Sentinel and in a cluster, rlock checks even without this option that the master has not been cut off. The
+    /// value 0 turns that check off, and then two commands can run at once in a network partition. See
     /// rlock-redis-failover(7).
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub wait_replicas: Option<String>,
@@ -164,22 +169,23 @@ pub struct RunArgs {
     /// Append the outcome as one line of JSON to a file, an open descriptor, or stdout (-)
     #[arg(long, value_name = "FILE|fd:N", value_hint = ValueHint::FilePath)]
     pub report: Option<OsString>,
-    /// Replace this file with the run's Prometheus metrics at the end, unless rlock is killed; - is stdout
+    /// Write the run's Prometheus metrics to this file at the end; - is stdout
     ///
-    /// If you name a directory, each key and each --name gets its own file there. If several jobs share this setting,
-    /// name a directory. The metrics in a file that you name have its path in the label `file`.
+    /// Each run replaces the file, unless rlock is killed. So if several jobs share this setting, name a directory:
+    /// each key and each --name then gets its own file there. If you name a file, its metrics have its path in the
+    /// label `file`. See rlock-monitoring(7).
     #[arg(long, value_name = "FILE|DIR", value_hint = ValueHint::FilePath)]
     pub metrics: Option<OsString>,
     /// If the command fails, store the last 2 KiB of its stderr, for `history`
     ///
-    /// If stderr is not a file, the command gets a pipe in its place, and so sees no terminal there. rlock still passes
-    /// all output on. If stdout goes to the same file or pipe as stderr, the stored text includes stdout. Whoever can
-    /// read the store can read this text.
+    /// Whoever can read the store can read this text. It includes stdout if both go to the same file or pipe. rlock
+    /// still passes all output on, but unless stderr is a file, the command gets a pipe there, and so sees no terminal.
     #[arg(long)]
     pub keep_stderr: bool,
-    /// If the lock is busy and has been held for longer than this, say so even with --skip or -qq
+    /// Warn if the lock has been held for longer than this, even with --skip or -qq
     ///
-    /// The exit code stays the same. Under cron the warning is sent by mail, so you learn of a stuck job.
+    /// A run that finds the lock busy prints the warning, and its exit code stays the same. cron mails the warning to
+    /// you, so you learn of a stuck job.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub warn_held: Option<String>,
     /// Exit 75 at once if more than N are already waiting
@@ -187,24 +193,27 @@ pub struct RunArgs {
     pub max_queue: Option<String>,
     /// Do not forward signals to the command
     ///
-    /// Use this if the sender signals the command itself, at another time than rlock.
+    /// Use this if whatever signals rlock also signals the command, but at a different time. Otherwise the command
+    /// could get the signal twice. See rlock-processes(7).
     #[arg(long)]
     pub no_forward: bool,
     /// The shell for -c, such as bash [default: /bin/sh]
     #[arg(long = "shell", value_name = "PATH", value_hint = ValueHint::CommandName)]
     pub shell_path: Option<OsString>,
-    /// Run this string with the shell
+    /// Run this shell command, for pipes and redirections
     ///
-    /// Put any >, | or && that belongs to the job inside the string. A pipeline has the exit code of its last part, so
-    /// with --once or --once-per it needs pipefail or --shell. To make it fail when any part fails, write:
+    /// Put the job's >, | and && inside the string, so that they run under the lock. A pipeline has the exit code of
+    /// its last part. To make it fail when any part fails, write:
     ///
     /// --shell bash -c 'set -o pipefail; ./dump.sh | gzip > dump.gz'
+    ///
+    /// With --once or --once-per, rlock refuses a pipeline that has neither pipefail nor --shell. See rlock-options(7).
     #[arg(short = 'c', visible_alias = "command", value_name = "STRING", conflicts_with = "command", value_hint = ValueHint::CommandString)]
     pub shell: Option<OsString>,
     /// The command and its arguments, passed verbatim [default: from the config file]
     ///
-    /// Without a command, -c and --, rlock runs the `command` that the config file has for the key. See "A job's
-    /// command" in rlock-configuration(7).
+    /// If you pass no command, no -c and no --, rlock runs the `command` that the config file has for the key. See
+    /// rlock-configuration(7).
     #[arg(value_name = "COMMAND", trailing_var_arg = true, value_hint = ValueHint::CommandWithArguments)]
     pub command: Vec<OsString>,
 }

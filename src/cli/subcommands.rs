@@ -13,12 +13,13 @@ use super::freeze::{FreezeArgs, UnfreezeArgs};
 use super::global::Global;
 use super::run::RunArgs;
 
-/// Run a command while holding a lock that other hosts respect.
+/// Run a command while holding a lock, on one host or across many.
 ///
-/// rlock acquires a lock in a store (Redis, PostgreSQL, etcd, ZooKeeper, Consul, or a directory on this host), runs a
-/// command, and releases the lock. The lock is a lease that rlock keeps renewing; if renewal fails, the command is dead
-/// before anyone else can get the lock. rlock's own messages go to stderr, one line per event, and its errors have
-/// their own exit codes.
+/// rlock acquires a lock in a store, runs a command, and releases the lock. With Redis, PostgreSQL, etcd, ZooKeeper or
+/// Consul as the store, the lock holds across hosts. The default store is a directory on this host.
+///
+/// The lock is a lease that rlock keeps renewing. If renewal fails, the command is dead before anyone else can get the
+/// lock. rlock's own messages go to stderr, and its errors have their own exit codes.
 #[derive(Debug, Parser)]
 #[command(name = "rlock", version, disable_help_subcommand = true, args_override_self = true, next_line_help = false)]
 #[command(defer(super::help::group_subcommands), before_help = EXAMPLES, after_help = AFTER_HELP)]
@@ -39,46 +40,53 @@ pub struct Cli {
 pub enum TaskArgs {
     /// Run a command while holding the lock.
     ///
-    /// Waits for the lock unless -n is given, runs the command, and releases the lock. By default, the command keeps
+    /// Waits for the lock unless you pass -n, runs the command, and releases the lock. By default, the command keeps
     /// its stdin, stdout, stderr, terminal and exit code. Its environment gains RLOCK_KEY, RLOCK_TOKEN and others; see
-    /// rlock-configuration(7).
+    /// rlock-options(7).
     ///
-    /// If the lease cannot be renewed, or rlock is killed, the command is dead before the lock passes on; see
-    /// rlock-guarantees(7). The runs inside another run on the same key take turns under its lock; see rlock-locks(7).
+    /// If the lease cannot be renewed, or rlock is killed, the command is dead before anyone else gets the lock; see
+    /// rlock-guarantees(7). A run inside another run on the same key uses the outer lock; see rlock-locks(7).
     Run(Box<RunArgs>),
     /// Hold a lock for the calling script, until a descriptor closes.
     ///
-    /// Waits for the lock unless -n is given, exits 0 once it is held, and leaves an rlock in the background that renews
-    /// it. The lock is released when the last copy of the descriptor is closed, however the script ends. The key names
-    /// the lock; the file is any file or directory on this host, and is not changed.
+    /// Waits for the lock unless you pass -n, exits 0 once it is held, and leaves an rlock in the background that
+    /// renews it. The lock is released when the last copy of the descriptor is closed, however the script ends. The key
+    /// names the lock. The descriptor can be of any file or directory on this host, which rlock does not change.
     ///
-    /// If the lease is lost or that rlock is killed, the processes that have the descriptor, and their descendants, are
-    /// dead before the lock passes on. A shell at which you type is never signalled. See rlock-scripts(7).
+    /// If the lease is lost or the background rlock is killed, the processes that have the descriptor, and their
+    /// descendants, are dead before anyone else gets the lock. An interactive shell is never signalled. See
+    /// rlock-scripts(7).
     #[expect(private_interfaces, reason = "no test needs these arguments")]
     Hold(Box<super::HoldArgs>),
-    /// Take a lock and leave it held, for the later steps of a script.
+    /// Take a lock and leave it held, until it is released or expires.
     ///
-    /// Prints the claim, which `renew` and `release` take. On GitHub Actions, the lock follows the CI job unless you
-    /// give --ttl. Otherwise nothing stops your steps if the lease expires; for that, put the claim in RLOCK_CLAIM and
-    /// wrap each step in `rlock run` on the same key, which adopts and renews it.
+    /// Prints the claim, a word that identifies your hold on the lock. Pass it to `renew` and `release`.
+    ///
+    /// On GitHub Actions, the lock lasts until the CI job ends, unless you pass --ttl. Elsewhere, nothing stops your
+    /// commands if the lease expires. To protect a command, put the claim in RLOCK_CLAIM and wrap the command in `rlock
+    /// run` on the same key. That run uses your lock and renews it. See rlock-ci(7).
     Acquire(AcquireArgs),
     /// Extend the lease of an acquired lock.
     ///
-    /// With several keys, it tries all, names those that failed, and the highest exit code wins.
+    /// With several keys, rlock tries them all, names those that failed, and exits with the highest code.
     Renew(RenewArgs),
     /// Release an acquired lock.
     ///
-    /// Waits for the runs that have adopted the claim, which they find in RLOCK_CLAIM. Releasing twice is harmless, and a
-    /// release that failed can be repeated. With several keys, it tries all, names those that are left, and the highest
-    /// exit code wins.
+    /// Waits for the runs that are using the lock through RLOCK_CLAIM. Releasing twice is harmless, and a release that
+    /// failed can be repeated. With several keys, rlock tries them all, names those that are left, and exits with the
+    /// highest code.
     ///
-    /// Every acquired claim in CLAIM is released. So in a script, passing RLOCK_CLAIM releases the caller's locks too.
+    /// CLAIM may list several acquired locks, and all are released. So a script that passes RLOCK_CLAIM releases its
+    /// caller's locks too.
     ///
-    /// Within one script, `rlock hold` needs no release. See "A lock across separate steps" in rlock-ci(7).
+    /// Within one script, `rlock hold` is simpler, since it needs no release. See rlock-ci(7).
     Release(ReleaseArgs),
     /// Show who holds a key and who is waiting for it.
     ///
     /// Exits 1 if any of the keys is free. Also describes locks held by other programs.
+    ///
+    /// The pid of a holder is that of its rlock. On the holder's host, as its user or as root, `inspect` also shows the
+    /// pid of the command.
     #[command(after_long_help = AFTER_INSPECT)]
     Inspect {
         /// The keys
@@ -120,21 +128,26 @@ pub enum TaskArgs {
     },
     /// Take keys away from their holders.
     ///
-    /// Shows the holder, asks for confirmation, tells the holder's rlock to stop its command, and waits. The key is
-    /// released once the command is dead or, if the holder does not respond, when its lease expires. With several keys,
-    /// all prompts come first, the keys are then released in order even if one fails, and the highest exit code wins.
+    /// Shows the holder, asks for confirmation, has the holder's rlock stop its command, and waits. The key is released
+    /// once the command is dead. If the holder does not respond, the key is released when its lease expires.
+    ///
+    /// With several keys, all questions come first. rlock then releases the keys in order, even if one fails, and exits
+    /// with the highest code.
     ForceRelease(ForceRelease),
     /// Keep jobs from starting, for a maintenance window.
     ///
-    /// Waits for the commands that are running, stops none, and returns when all keys are frozen. Runs then wait, skip
-    /// or fail as for any holder, and their alarms are postponed. Each freeze has its own reason and end, and a key is
-    /// frozen while any of them lasts. See rlock-locks(7).
+    /// Waits for running commands to end by themselves, and returns when all keys are frozen. New runs then wait, skip
+    /// or fail as if the key were held, and `status` does not yet report their jobs as overdue. A key can have several
+    /// freezes, and is frozen until the last one ends. See rlock-freezes(7).
     Freeze(FreezeArgs),
     /// End a freeze early, from any host.
     ///
-    /// Ends a key's only freeze or, of several, the newest that was made with the same argument. It leaves all other
-    /// locks alone, and lists the missed periods of a day or longer, which are still owed. It waits for commands that
-    /// run under the freeze. From another host or as another user, ending the key's last freeze stops them instead.
+    /// If a key has several freezes, this ends the newest that was made with the same PATTERN. Other locks are left
+    /// alone. It lists the runs that jobs with a period of a day or longer have missed, so that you can make up for
+    /// them.
+    ///
+    /// It waits for any commands that run under the freeze. But if you end the key's last freeze from another host or
+    /// as another user, those commands are stopped. See rlock-freezes(7).
     Unfreeze(UnfreezeArgs),
     /// The subcommands that read the log.
     #[command(flatten)]
@@ -143,10 +156,10 @@ pub enum TaskArgs {
     Fence(super::fence::FenceArgs),
     #[expect(missing_docs, reason = "a comment here would replace the help on `DoctorArgs`")]
     Doctor(super::doctor::DoctorArgs),
-    /// Create rlock's tables in a PostgreSQL database.
+    /// Create rlock's database tables in PostgreSQL.
     ///
-    /// Run it once before the first job, and after a restore. It leaves existing tables as they are, and does nothing
-    /// on other stores, so a deployment can always run it. See rlock-postgres(7).
+    /// Run it once before the first job, and after a restore. It leaves existing database tables as they are, and does
+    /// nothing on other stores, so a deployment can always run it. See rlock-postgres(7).
     #[command(after_long_help = AFTER_INIT)]
     Init,
     /// The subcommands that move records between stores.
@@ -175,14 +188,13 @@ pub enum Shell {
 const AFTER_HELP: &str = "\
 A store's URL begins with redis://, postgres://, etcd://, zk://, consul:// or
 local:. Durations are a number of seconds (30, 0.5) or have units (1m30s, 2h).
-Each subcommand's help has the global options that affect it. For their details,
-see rlock run --help or man rlock.
+For all global options in full, see rlock run --help or man rlock.
 
 Start with: man rlock-guide";
 
 const EXAMPLES: &str = "\
 Examples:
-  rlock run --key job:backup --ttl 30s -- pg_dump -Fc app -f app.dump
+  rlock run -k job:backup -- pg_dump -Fc app -f app.dump
   rlock status
   rlock inspect job:backup
   rlock list 'job:*'
@@ -229,12 +241,12 @@ Examples:
 
 const AFTER_INIT: &str = concat!(
     "Exit codes:
-  0    the tables exist, or the store needs none
+  0    the database tables exist, or the store needs none
   64   a usage error
   69   the store is unreachable or failing, or a restore may be running",
     common_codes!(70, 71, 77),
     "
-  78   bad configuration, or the tables are incomplete or would be published
+  78   bad configuration, or the database tables are incomplete or would be replicated by a publication
 
 Examples:
   rlock init --url postgres://jobs@db1:5432/locks"

@@ -14,8 +14,8 @@ pub(crate) enum TransferArgs {
     /// Print a store's records, for a move or a backup.
     ///
     /// Prints a line of JSON for each key: the IDs that --once has recorded, the highest build, and what `rlock status`
-    /// knows of its jobs. Locks, tokens and most log entries are not exported. It needs only the right to read. See
-    /// "Moving to another store" in rlock-stores(7).
+    /// knows of its jobs. Locks, tokens and most log entries are not exported. A read-only login is enough. See
+    /// rlock-stores(7).
     #[command(after_long_help = AFTER_EXPORT)]
     Export {
         /// Include only these keys, or the keys that match these globs: * ? [a-z]
@@ -26,7 +26,7 @@ pub(crate) enum TransferArgs {
     ///
     /// If the store has a newer record or a higher build, the import keeps it. So you can repeat an import, run it again
     /// after it was killed, and import the exports of several stores. On PostgreSQL, it first does what `rlock init`
-    /// does. See "Moving to another store" in rlock-stores(7).
+    /// does. See rlock-stores(7).
     #[command(after_long_help = AFTER_IMPORT)]
     Import {
         /// The files that `rlock export` has written; - or no file means stdin
@@ -58,7 +58,7 @@ const AFTER_IMPORT: &str = concat!(
   69   the store is unreachable or failing; repeat the import",
     common_codes!(70, 71, 77),
     "
-  78   bad configuration, a damaged key, or a cut, damaged or newer export
+  78   bad configuration, a damaged key, or an export that is truncated, damaged or from a newer rlock
 
 Examples:
   rlock import records.jsonl"

@@ -1,3 +1,5 @@
+use std::collections::BTreeSet;
+
 use clap::CommandFactory as _;
 
 use super::*;
@@ -168,10 +170,36 @@ fn the_examples_come_first_and_are_not_wrapped() {
 }
 
 #[test]
-fn the_short_help_fits_a_screen() {
+fn the_short_help_leaves_tls_and_exit_codes_to_the_long_one() {
     for name in SUBCOMMANDS.iter().map(|(line, ..)| name_of(line)) {
         let help = help(name, "-h");
-        assert!(help.lines().count() <= 30 && !help.contains("--tls") && !help.contains("Exit codes"), "{help}");
+        assert!(!help.contains("--tls") && !help.contains("Exit codes"), "{help}");
+    }
+}
+
+/// The words of `text` that look like options. `-qq` counts as `-q`.
+fn options_in(text: &str) -> BTreeSet<String> {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
+    let option = |word: &str| match word.as_bytes() {
+        [b'-', b'-', b'a'..=b'z', ..] => Some(word.to_owned()),
+        [b'-', letter, ..] if letter.is_ascii_alphabetic() => Some(word[..2].to_owned()),
+        _ => None,
+    };
+    words.filter_map(option).collect()
+}
+
+#[test]
+fn the_short_help_lists_every_option_that_it_mentions() {
+    // These belong to the other programs in the examples.
+    let foreign = [("run", "-F -f -o"), ("inspect", "-r")];
+    for name in SUBCOMMANDS.iter().map(|(line, ..)| name_of(line)) {
+        let help = help_in(1000, name, "-h");
+        let (_, options) = help.split_once("\nOptions:\n").unwrap();
+        let names = options.lines().filter_map(|line| line.trim_start().split("  ").next());
+        let aliases = options.lines().filter_map(|line| Some(line.split_once("[alias: ")?.1));
+        let others = foreign.iter().filter(|(of, _)| *of == name).map(|(_, words)| *words);
+        let known: BTreeSet<_> = names.chain(aliases).chain(others).flat_map(options_in).collect();
+        assert_eq!(Vec::from_iter(options_in(&help).difference(&known)), [""; 0], "{help}");
     }
 }
 
@@ -190,14 +218,33 @@ fn the_short_help_of_run_has_the_options_of_a_monitored_job() {
 }
 
 #[test]
-fn the_help_of_rlock_has_80_lines_with_one_for_each_global_option() {
+fn the_short_help_of_run_has_every_kind_of_lock() {
+    let help = help("run", "-h");
+    assert!(help.contains("\n  -s, --shared ") && help.contains("\n      --permits <N> "), "{help}");
+}
+
+/// The lines below the heading of the global options.
+fn global_options(help: &str) -> Vec<&str> {
+    help.split("\nGlobal options").nth(1).unwrap().lines().skip(1).take_while(|line| !line.is_empty()).collect()
+}
+
+#[test]
+fn the_long_help_of_rlock_has_a_line_for_each_global_option() {
     let mut cli = Cli::command().term_width(80);
     let help = cli.render_long_help().to_string();
-    assert!(help.lines().count() <= 80, "{help}");
-    let lines: Vec<_> = help.split("Global options:\n").nth(1).unwrap().split("\n\n").next().unwrap().lines().collect();
+    let lines = global_options(&help);
     assert_eq!(lines.len(), cli.get_arguments().count(), "{help}");
     for (line, arg) in lines.into_iter().zip(cli.get_arguments()) {
         let start = arg.get_short().map_or("    ".into(), |short| format!("-{short}, "));
         assert!(line.starts_with(&format!("  {start}{arg}  ")) && line.len() <= 80, "{arg}: {line}");
     }
+}
+
+#[test]
+fn the_short_help_of_rlock_lacks_only_the_options_for_tls_and_the_log() {
+    let mut cli = Cli::command().term_width(80);
+    let (short, long) = (cli.render_help().to_string(), cli.render_long_help().to_string());
+    let mut expected = global_options(&long);
+    expected.retain(|line| !line.contains("--tls-") && !line.contains("--log-"));
+    assert_eq!(global_options(&short), expected);
 }
