@@ -110,9 +110,9 @@ mod tests {
 
     #[test]
     fn each_step_takes_only_what_is_needed() {
-        let rows = vec![["job:eu:web1", "root@db1 pid 7", "21s"].map(String::from).to_vec()];
+        let rows = vec![["job:eu:web1", "root@db1 (rlock pid 7)", "21s"].map(String::from).to_vec()];
         let within = |width| aligned_within(rows.clone(), width, &STEPS);
-        assert_eq!(within(32), "job:eu:web1  root@db1 pid 7  21s\n");
+        assert_eq!(within(40), "job:eu:web1  root@db1 (rlock pid 7)  21s\n");
         assert_eq!(within(27), "job:eu:web1  root@db1  21s\n");
         assert_eq!(within(21), "job…web1  db1  21s\n");
         assert_eq!(within(1), "jo…b1  db1  21s\n");

@@ -1,4 +1,4 @@
-//! Shortens a column of owners, as in `backup@db1 pid 4121 (pg_dump)`, so that different hosts never look alike.
+//! Shortens a column of owners, as in `backup@db1 (pg_dump, rlock pid 4121)`, so that hosts never look alike.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -44,10 +44,10 @@ fn hosts<'a>(cells: impl Iterator<Item = &'a str>) -> BTreeSet<&'a str> {
     cells.filter_map(|cell| Some(&cell[host_in(cell)?])).collect()
 }
 
-/// Locates the host in `user@host pid N`, where the user may contain `@`. `None` for a heading or another program's
-/// lock.
+/// Locates the host in `user@host (…, rlock pid N)`, where the user may contain `@`. `None` for a heading or another
+/// program's lock.
 fn host_in(cell: &str) -> Option<Range<usize>> {
-    let end = cell.find(" pid ")?;
+    let end = cell.find(" (").filter(|_| cell.contains("rlock pid "))?;
     Some(cell[..end].rfind('@')? + 1..end)
 }
 
@@ -63,10 +63,16 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::claim::Owner;
     use crate::report::table::{Shrink, aligned_within};
 
+    fn owner(user: &str, host: &str, cmd: &str) -> String {
+        let [user, host, cmd] = [user, host, cmd].map(|text| Some(text.into()));
+        Owner { user, host, cmd, pid: Some(7), ..Owner::default() }.shown()
+    }
+
     fn rows(hosts: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<Vec<String>> {
-        hosts.into_iter().map(|host| vec![format!("ann@corp@{} pid 7 (a@b.c)", host.as_ref())]).collect()
+        hosts.into_iter().map(|host| vec![owner("ann@corp", host.as_ref(), "a@b.c")]).collect()
     }
 
     #[test]
@@ -78,10 +84,10 @@ mod tests {
 
     #[test]
     fn the_host_gives_way_last() {
-        let within = |most| cut("root@frontend-01 pid 7 (make)", most);
+        let within = |most| cut(&owner("root", "frontend-01", "make"), most);
         assert_eq!(
             [23, 17, 15, 7].map(within),
-            ["root@frontend-01 pid 7…", "root@frontend-01", "frontend-01", "fro…-01"]
+            ["root@frontend-01 (make…", "root@frontend-01", "frontend-01", "fro…-01"]
         );
     }
 

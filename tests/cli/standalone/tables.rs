@@ -43,7 +43,7 @@ fn no_table_wraps_and_only_a_terminal_gets_a_shorter_holder() {
     assert!(stats.contains("europe") && stats.contains("LAST FAILURE"), "{stats}");
     for args in [&["list"][..], &["history", KEY]] {
         let piped = fixture.rlock(args).done().code(0).stdout;
-        assert!(piped.contains(HOST) && piped.contains("all regions)") && !piped.contains('…'), "{piped}");
+        assert!(piped.contains(HOST) && piped.contains("all regions, rlock pid ") && !piped.contains('…'), "{piped}");
     }
 }
 
