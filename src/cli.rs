@@ -39,7 +39,7 @@ pub use self::run::{OnLostArg, RunArgs};
 pub use self::subcommands::{Cli, Shell, TaskArgs};
 pub(crate) use self::transfer::TransferArgs;
 pub(crate) use self::usage_error::takes_next_word;
-use self::usage_error::{explain, explain_dashed_value, similar_subcommand, wants_value};
+use self::usage_error::{NO_SUBCOMMAND, explain, explain_dashed_value, similar_subcommand, wants_value};
 use crate::registry;
 use crate::text::{abridged, without_wrapping};
 
@@ -70,7 +70,7 @@ impl Global {
         if let Some(urls) = matches.get_raw("url").filter(|urls| urls.len() > 1) {
             let urls: Option<Vec<_>> = urls.map(|url| url.to_str()).collect();
             let wrong =
-                || ParseExit::Usage("several --url are given, and one is not a URL; write each as redis://HOST".into());
+                || ParseExit::Usage("--url is repeated, and one value is not a URL; write each as redis://HOST".into());
             self.url = Some(urls.and_then(|urls| registry::joined(&urls)).ok_or_else(wrong)?.into());
         }
         let from_environment = |name| matches.value_source(name) == Some(ValueSource::EnvVariable);
@@ -103,7 +103,7 @@ impl Global {
         let Some((_, after)) = after.subcommand() else { return Ok(()) };
         let has_url = |matches: &ArgMatches| matches.value_source("url") == Some(ValueSource::CommandLine);
         if has_url(&before) && has_url(after) {
-            let advice = "give one, or all those of a quorum on the same side";
+            let advice = "pass only one, or all those of a quorum on the same side";
             return Err(ParseExit::Usage(format!("--url is given before `{name}` and after it; {advice}")));
         }
         self.quiet = before.get_count("quiet").saturating_add(after.get_count("quiet"));
@@ -156,9 +156,8 @@ pub fn parse(args: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli,
     let named = args.iter().skip(1).find_map(|word| command.find_subcommand(word).map(clap::Command::get_name));
     let help = named.map_or("rlock --help".into(), |name| format!("rlock {name} --help"));
     if args.get(1).and_then(|word| word.to_str()).is_some_and(|w| w.starts_with("-k") || w.starts_with("--key")) {
-        let wrong = if named.is_some() { "must come" } else { "is missing" };
-        let line = format!("the subcommand {wrong} before -k, as in: rlock run -k KEY -- COMMAND; try: {help}");
-        return Err(ParseExit::Usage(line));
+        let misplaced = |name| format!("the subcommand must come before -k; try: rlock {name} -k KEY ...");
+        return Err(ParseExit::Usage(named.map_or(NO_SUBCOMMAND.into(), misplaced)));
     }
     if matches!(named, Some("history" | "stats")) {
         attach_negative_age(&mut args);
@@ -337,7 +336,9 @@ mod tests {
         }
         for sub in ["run", "list", "inspect", "ttl", "force-release"] {
             let rest = if sub == "run" { "-k k --url b x" } else { "k --url b" };
-            assert!(usage(&format!("{sub} --url a {rest}")).starts_with("several --url are given"));
+            assert!(
+                usage(&format!("{sub} --url a {rest}")).starts_with("--url is repeated, and one value is not a URL")
+            );
             for before in ["--url a", "-v --url=a", "--config run --url list"] {
                 let line = usage(&format!("{before} {sub} {rest}"));
                 assert!(line.starts_with(&format!("--url is given before `{sub}` and after it")), "{line}");
@@ -406,7 +407,7 @@ mod tests {
         assert!(matches!(spaced, Err(ParseExit::Usage(line)) if line.contains("write --key=-'a b'")));
         assert_eq!(run("-c=-x").shell.unwrap(), "-x");
         for line in ["inspect -x", "list -x", "ttl -x", "force-release -x"].map(usage) {
-            assert!(line.contains("found; if that is a key, put -- before it; try: rlock"), "{line}");
+            assert!(line.contains("unknown option '-x'; if that is a key, put -- before it; try: rlock"), "{line}");
         }
     }
 
@@ -465,26 +466,36 @@ mod tests {
     #[test]
     fn usage_errors_are_one_line_that_ends_with_what_to_try() {
         for (typed, begin, sub) in [
-            ("frobnicate", "unrecognized subcommand 'frobnicate'", ""),
-            ("run -- x", "the following required arguments were not provided: --key <KEY>", "run "),
+            ("frobnicate", "unknown subcommand 'frobnicate'", ""),
+            ("acquire", "--key KEY is missing", "acquire "),
+            ("fence x", "--state FILE and --token N are missing", "fence "),
             ("run -k k --", "no command follows --", "run "),
             ("run -k -- x", "a value is required for '--key <KEY>'", "run "),
             ("run -k", "a value is required for '--key <KEY>'", "run "),
-            ("run -w -1 --bogus x", "unexpected argument '--bogus'", "run "),
-            ("run -k k --tll 3 x", "unexpected argument '--tll' found; a similar argument exists: '--ttl'", "run "),
+            ("run -w -1 --bogus x", "unknown option '--bogus'", "run "),
+            ("run -k k --tll 3 x", "unknown option '--tll'; a similar option exists: '--ttl'", "run "),
             ("run -k k -c x y", "the argument '-c <STRING>' cannot be used with", "run "),
             ("run -k k -n -w 3 y", "the argument '--nonblock' cannot be used with", "run "),
             ("run -k k --on-lost cry y", "invalid value 'cry' for '--on-lost <WHAT>'", "run "),
-            ("-k a -- true", "the subcommand is missing before -k, as in: rlock run -k KEY", ""),
-            ("-k a run -- true", "the subcommand must come before -k, as in: rlock run -k KEY", "run "),
-            ("rnu", "unrecognized subcommand 'rnu'", "run (a similar subcommand), or rlock "),
-            ("help frobnicate", "unrecognized subcommand", ""),
+            ("rnu", "unknown subcommand 'rnu'", "run (a similar subcommand), or rlock "),
+            ("help frobnicate", "unknown subcommand", ""),
             ("completions tcsh", "invalid value 'tcsh'", "completions "),
-            ("force-release", "the following required", "force-release "),
+            ("force-release", "KEY is missing", "force-release "),
         ] {
             let line = usage(typed);
             assert!(line.starts_with(begin) && line.ends_with(&format!("try: rlock {sub}--help")), "{typed}: {line}");
         }
+    }
+
+    #[test]
+    fn a_missing_subcommand_or_key_gets_the_form_of_a_run() {
+        for typed in ["-k a -- true", "-n /run/lock/job.lock true", "/run/lock/job.lock true"] {
+            assert_eq!(usage(typed), "the subcommand is missing; try: rlock run -k KEY -- COMMAND", "{typed}");
+        }
+        assert_eq!(usage("-k a run -- true"), "the subcommand must come before -k; try: rlock run -k KEY ...");
+        let no_key = "the key is missing; put -k before the command";
+        assert_eq!(usage("run x -k a"), format!("{no_key}, as in: rlock run -k KEY -- COMMAND"));
+        assert_eq!(usage("run --once-per 0 3 * * * -k a x"), format!("{no_key}, and any cron expression in quotes"));
     }
 
     #[test]

@@ -69,14 +69,14 @@ fn explain(cli: &Command, word: &str) -> Option<String> {
         }
         let exact = long_names(cli).find(|long| *long == name);
         let long = exact.or_else(|| long_names(cli).find(|long| is_slip_for(name, long))).unwrap_or(name);
-        let advice = format!("put blanks between those, or write --{long}");
+        let advice = format!("put spaces between those, or write --{long}");
         return Some(format!("-{name} has one dash, so it would be read as short options; {advice}"));
     }
     let name = word.strip_prefix(is_typographic_dash)?.trim_start_matches(|c| c == '-' || is_typographic_dash(c));
     let name = name.split('=').next()?;
     let dashes = if name.len() == 1 { "-" } else { "--" };
     let is_option = name.len() <= 1 || long_names(cli).any(|long| long == name);
-    is_option.then(|| format!("`{word}` begins with a typographic dash, so it is no option; write {dashes}{name}"))
+    is_option.then(|| format!("`{word}` begins with a typographic dash, so it is not an option; write {dashes}{name}"))
 }
 
 /// Whether `name` is a long option, or is one typo away from one.

@@ -8,7 +8,7 @@ use super::{ParseExit, TaskArgs};
 pub(super) fn refuse(args: &[OsString], task: &TaskArgs) -> Result<(), ParseExit> {
     let lacks_command = matches!(task, TaskArgs::Run(run) if run.shell.is_none() && run.command.is_empty());
     if lacks_command && args.last().is_some_and(|word| word == "--") {
-        return Err(ParseExit::Usage("no command follows --; give one, or omit --; try: rlock run --help".into()));
+        return Err(ParseExit::Usage("no command follows --; add one, or omit --; try: rlock run --help".into()));
     }
     Ok(())
 }

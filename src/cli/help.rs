@@ -23,7 +23,7 @@ const SUMMARIES: [(&str, &str); 19] = [
     ("    --url <URL>", "The store [default: local:] [env: RLOCK_URL]"),
     ("    --config <FILE>", "The config file [env: RLOCK_CONFIG]"),
     ("    --store-timeout <DUR>", "Exit 69 if the store is silent for this long"),
-    ("    --recovery-grace <DUR>", "Pause after a failover [env: RLOCK_RECOVERY_GRACE]"),
+    ("    --recovery-grace <DUR>", "Wait after a restart [env: RLOCK_RECOVERY_GRACE]"),
     ("    --password-file <FILE>", "Read the password from this file"),
     ("    --password-command <CMD>", "Get the password from this shell command"),
     ("    --tls-ca <FILE>", "Trust only the certificates in this file"),
@@ -102,14 +102,7 @@ const LOCKING_SECTIONS: &[HelpSection] = &[
     (Some("Waiting options"), &["give_up_with_parent"]),
     (
         Some("Command options"),
-        &[
-            "success_codes",
-            "hold_at_least",
-            "leave_running",
-            "hold_tree",
-            "die_with_parent",
-            "no_forward",
-        ],
+        &["success_codes", "hold_at_least", "leave_running", "hold_tree", "die_with_parent", "no_forward"],
     ),
     (Some("Lost lease options"), &["on_lost", "signal", "kill_after", "pause_at_most"]),
     (Some("Output options"), &["quiet", "verbose", "json", "report", "metrics"]),
@@ -138,7 +131,10 @@ pub(super) fn group_subcommands(command: Command) -> Command {
     let closing = text(command.get_after_help());
     let short = format!("Global options (--help adds those for TLS and the log):\n{}\n{closing}", summaries(&RARE));
     let long = format!("Global options:\n{}\n{closing}", summaries(&[]));
-    command.help_template(TEMPLATE.replace("{all-args}", lines.join("\n").trim_end())).after_help(short).after_long_help(long)
+    command
+        .help_template(TEMPLATE.replace("{all-args}", lines.join("\n").trim_end()))
+        .after_help(short)
+        .after_long_help(long)
 }
 
 /// A line for each global option, except for those that begin with one of `omitted`.

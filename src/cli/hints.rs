@@ -8,7 +8,6 @@ const TOPICS: &str = "\
     zookeeper";
 
 const SET_STORE: &str = "if you mean the store, set it with --url or RLOCK_URL, as in redis://USER@HOST:PORT/DB";
-const USE_RUN: &str = "the subcommand is missing, as in `rlock run -k KEY -- COMMAND`";
 
 /// Explains a misplaced URL, without repeating it: it may have a password.
 pub(super) fn for_url(word: &str) -> Option<String> {
@@ -18,7 +17,7 @@ pub(super) fn for_url(word: &str) -> Option<String> {
 /// Explains a `word` that `subcommand` does not take. `None` stands for rlock itself.
 pub(super) fn for_argument(word: &str, subcommand: Option<&str>) -> Option<String> {
     if !word.starts_with('-') {
-        return Some(format!("unexpected argument '{word}' found; {}", instead_of_operand(subcommand?)?));
+        return Some(format!("unexpected argument '{word}'; {}", instead_of_operand(subcommand?)?));
     }
     Some(format!("{word} is not taken here: {}", instead_of(word, subcommand.unwrap_or_default())?))
 }
@@ -29,6 +28,11 @@ pub(super) fn for_subcommand(word: &str) -> Option<String> {
         .into_iter()
         .flatten()
         .reduce(|one, other| one + "; " + &other)
+}
+
+/// Whether `run` has this flock(1) option too.
+pub(super) fn is_option_of_run(option: &str) -> bool {
+    matches!(option, "-n" | "-w" | "-x" | "-s" | "-e" | "-E" | "-c" | "--nonblock" | "--wait" | "--timeout")
 }
 
 /// Advice for a flock(1) option that rlock lacks.
@@ -45,7 +49,6 @@ pub(super) fn for_flock_option(option: &str) -> Option<&'static str> {
 fn instead_of(option: &str, subcommand: &str) -> Option<&'static str> {
     Some(match (option, subcommand) {
         ("-k" | "--key", _) => return instead_of_a_key(subcommand),
-        ("-n" | "-w" | "-x" | "-s" | "-e" | "-E" | "-c" | "--nonblock" | "--wait" | "--timeout", "") => USE_RUN,
         ("--no-wait" | "--nowait", "run" | "hold" | "acquire") => "pass -n to fail at once if the lock is busy",
         ("--skip-if-locked" | "--skip-if-held" | "--skip-if-busy" | "--skip-if-running", "run") => {
             "pass --skip to exit 0 if the lock is busy"
@@ -73,7 +76,7 @@ fn instead_of(option: &str, subcommand: &str) -> Option<&'static str> {
         ("--grace", "run" | "hold") => "--kill-after sets how long a stopped command has until KILL",
         ("--follow", "list" | "status" | "inspect") => "pass --watch",
         ("--skip", "hold") => "after exit code 0 the script would go on unlocked; pass -n -qq, and test for 75",
-        ("--expect" | "--overdue-after", "hold") => "put it in the key's table of the config file",
+        ("--expect" | "--overdue-after", "hold") => "put it in the key's section of the config file",
         ("--once" | "--once-per" | "--metrics" | "--keep-stderr" | "--success-codes", "hold") => {
             "it needs the script's exit code, so start the script with `rlock run`"
         }
@@ -147,7 +150,6 @@ fn synonym_hint(word: &str) -> Option<&'static str> {
         "extend" | "refresh" => "`rlock renew CLAIM` extends a lease",
         "watch" | "top" => "`rlock list --watch` keeps showing the keys in use",
         "ping" => "`rlock doctor` checks the store",
-        lock_file if lock_file.starts_with('/') => USE_RUN,
         "version" => "`rlock --version` prints the version",
         _ => return None,
     })

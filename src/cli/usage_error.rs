@@ -10,6 +10,9 @@ use strsim::damerau_levenshtein;
 use super::{Cli, ParseExit, hints};
 use crate::text::{is_slip_for, quoted};
 
+/// The error for a command line that has the options of `run`, but no subcommand.
+pub(super) const NO_SUBCOMMAND: &str = "the subcommand is missing; try: rlock run -k KEY -- COMMAND";
+
 /// The subcommands whose operands are keys or patterns, which may begin with a dash.
 const TAKE_KEYS: [&str; 12] = [
     "status",
@@ -87,7 +90,7 @@ pub(super) fn spelling(arg: &Arg) -> String {
     arg.get_long().map_or_else(|| format!("-{}", arg.get_short().unwrap_or('-')), |long| format!("--{long}"))
 }
 
-/// Condenses clap's message into one line that ends with what to try.
+/// Condenses clap's message into one line: what is wrong, and what to try.
 pub(super) fn explain(error: &clap::Error, args: &[OsString], help: &str) -> ParseExit {
     // rlock's styles add no colours. Without `ansi`, clap would drop the control characters in the user's arguments.
     let text = error.render().ansi().to_string();
@@ -97,6 +100,9 @@ pub(super) fn explain(error: &clap::Error, args: &[OsString], help: &str) -> Par
             return ParseExit::Nothing(Cli::command().render_help().to_string());
         }
         (ErrorKind::UnknownArgument, Some(ContextValue::String(word)), _) => {
+            if help == "rlock --help" && hints::is_option_of_run(word) {
+                return ParseExit::Usage(NO_SUBCOMMAND.into());
+            }
             if let Some(hint) = hints::for_flock_option(word)
                 && matches!(help, "rlock --help" | "rlock run --help")
             {
@@ -105,12 +111,19 @@ pub(super) fn explain(error: &clap::Error, args: &[OsString], help: &str) -> Par
             unknown_argument(error, word, help)
         }
         (ErrorKind::InvalidSubcommand, _, Some(ContextValue::String(word))) => {
+            // flock takes a lock file here.
+            if word.starts_with('/') {
+                return ParseExit::Usage(NO_SUBCOMMAND.into());
+            }
             if let Some(hint) = hints::for_subcommand(word) {
-                return ParseExit::Usage(format!("unrecognized subcommand '{word}'; {hint}; try: rlock --help"));
+                return ParseExit::Usage(format!("unknown subcommand '{word}'; {hint}"));
             }
             let similar = similar(error, ContextKind::SuggestedSubcommand, word, "subcommand");
             hints::for_url(word)
-                .unwrap_or_else(|| format!("unrecognized subcommand '{word}'{}", similar.unwrap_or_default()))
+                .unwrap_or_else(|| format!("unknown subcommand '{word}'{}", similar.unwrap_or_default()))
+        }
+        (ErrorKind::MissingRequiredArgument, Some(ContextValue::Strings(names)), _) => {
+            return ParseExit::Usage(missing(names, args, help));
         }
         _ => {
             let trailers = ["\nUsage:", "\nFor more information", "\n  tip: to pass"];
@@ -123,20 +136,22 @@ pub(super) fn explain(error: &clap::Error, args: &[OsString], help: &str) -> Par
     // Name an empty `RLOCK_CONFIG` as the mistake, since clap's message blames `--config`.
     if line.contains("'--config <FILE>'") && std::env::var_os("RLOCK_CONFIG").is_some_and(|path| path.is_empty()) {
         return ParseExit::Config(
-            "RLOCK_CONFIG is empty; give a file, or unset it to use /etc/rlock/config.toml".into(),
+            "RLOCK_CONFIG is empty; name a file, or unset it to use /etc/rlock/config.toml".into(),
         );
     }
-    if error.kind() == ErrorKind::MissingRequiredArgument && help == "rlock run --help" && line.ends_with("--key <KEY>")
-    {
-        let takes_cron = |word: &str| word.starts_with("--once-per") || word.starts_with("--expect");
-        let how = if args.iter().filter_map(|word| word.to_str()).any(takes_cron) {
-            "and any cron expression in quotes"
-        } else {
-            "as in `rlock run -k KEY -- COMMAND`"
-        };
-        return ParseExit::Usage(format!("{line}; put -k before the command, {how}; try: {help}"));
-    }
     ParseExit::Usage(format!("{line}; try: {help}"))
+}
+
+/// Explains the required arguments with these `names`, as clap writes them, that `args` lack.
+fn missing(names: &[String], args: &[OsString], help: &str) -> String {
+    if help == "rlock run --help" && names == ["--key <KEY>"] {
+        let takes_cron = |word: &str| word.starts_with("--once-per") || word.starts_with("--expect");
+        let has_cron = args.iter().filter_map(|word| word.to_str()).any(takes_cron);
+        let how = if has_cron { ", and any cron expression in quotes" } else { ", as in: rlock run -k KEY -- COMMAND" };
+        return format!("the key is missing; put -k before the command{how}");
+    }
+    let names: Vec<_> = names.iter().map(|name| name.replace(['<', '>', '.'], "")).collect();
+    format!("{} {} missing; try: {help}", names.join(" and "), if names.len() == 1 { "is" } else { "are" })
 }
 
 /// Explains a `word` that the subcommand of `help` does not take.
@@ -151,8 +166,9 @@ fn unknown_argument(error: &clap::Error, word: &str, help: &str) -> String {
         let may_be_key = word.starts_with('-') && !word.starts_with("--") && TAKE_KEYS.contains(&subcommand?);
         may_be_key.then(|| "; if that is a key, put -- before it".into())
     };
-    let hint = similar(error, ContextKind::SuggestedArg, word, "argument").or_else(|| misplaced(error)).or_else(as_key);
-    format!("unexpected argument '{word}' found{}", hint.unwrap_or_default())
+    let hint = similar(error, ContextKind::SuggestedArg, word, "option").or_else(|| misplaced(error)).or_else(as_key);
+    let what = if word.starts_with('-') { "unknown option" } else { "unexpected argument" };
+    format!("{what} '{word}'{}", hint.unwrap_or_default())
 }
 
 /// Returns a clause with those of clap's suggestions for which `typed` may be a slip.

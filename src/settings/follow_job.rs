@@ -54,9 +54,7 @@ fn for_acquire(args: &AcquireArgs, run: &RunSettings) -> Result<Option<GitHubJob
         return Ok(None);
     }
     let advice = match (System::detect(), chosen(run)?, github_job()) {
-        (None, ..) => {
-            "pass --ttl with how long it must last, or use `rlock run` to hold it while a command runs".into()
-        }
+        (None, ..) => "say how long it must last, as in --ttl 30m".into(),
         (_, Some(false), Ok(_)) => {
             "pass --follow-job, which is turned off here, or a --ttl that outlasts the job".into()
         }
@@ -64,7 +62,7 @@ fn for_acquire(args: &AcquireArgs, run: &RunSettings) -> Result<Option<GitHubJob
         (Some(System::GitHub), _, Err((cause, advice))) => format!("{cause}; {advice}"),
         (.., Err((_, advice))) => advice.into(),
     };
-    Err(ExitKind::Usage.error(format!("acquire needs --ttl, since nothing would renew the lock: {advice}")))
+    Err(ExitKind::Usage.error(format!("acquire needs --ttl, since nothing renews the lock: {advice}")))
 }
 
 /// In CI, what `RLOCK_FOLLOW_JOB` or else the config file says.

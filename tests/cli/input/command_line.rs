@@ -142,9 +142,9 @@ fn stray_characters_around_a_url_or_a_path_are_named() {
 #[test]
 fn a_usage_error_shows_control_characters_and_has_no_colours() {
     for (args, words) in [
-        (&["sta\x07tus"][..], r"unrecognized subcommand 'sta\x07tus';"),
-        (&["list", "--a\x1b[31mb"], r"unexpected argument '--a\x1b[31mb' found"),
-        (&["run", "--a\x7fb"], r"unexpected argument '--a\x7fb' found"),
+        (&["sta\x07tus"][..], r"unknown subcommand 'sta\x07tus';"),
+        (&["list", "--a\x1b[31mb"], r"unknown option '--a\x1b[31mb';"),
+        (&["run", "--a\x7fb"], r"unknown option '--a\x7fb';"),
     ] {
         kit::rlock(args).done().assert_only_message(64, words);
     }
