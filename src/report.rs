@@ -4,6 +4,7 @@
 
 mod append;
 pub(crate) mod blocks;
+mod command_process;
 mod doctor;
 pub(crate) mod dry_run;
 mod failure;

@@ -179,7 +179,7 @@ pub struct LogEntry {
     /// The metadata of the user who revoked the claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
-    /// The reason given for the revocation, or the text that names background processes.
+    /// The reason for a revocation or a refusal, or the text that names background processes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// The members that only some entries have, and those of a newer rlock.
@@ -316,6 +316,20 @@ impl LogEntry {
 
     pub(crate) fn with_stopped_work(self, text: Option<String>) -> Self {
         Self { reason: text.filter(|_| self.is_failure()), ..self }
+    }
+
+    /// The exact reason for which rlock refused the run, where its cause and outcome leave several open.
+    pub(crate) fn why_refused(&self) -> Option<&str> {
+        self.reason.as_deref().filter(|_| self.has_vague_refusal())
+    }
+
+    pub(crate) fn with_why_refused(self, text: Option<String>) -> Self {
+        if self.has_vague_refusal() { Self { reason: text, ..self } } else { self }
+    }
+
+    fn has_vague_refusal(&self) -> bool {
+        let is_config = self.outcome == Some(word(ExitKind::Config)) && self.code == Some(ExitKind::Config.number());
+        self.cause().map_or(is_config, |cause| cause == Cause::UnusableName)
     }
 
     /// The jobs whose present period this run has marked as done, although it may have another command.

@@ -62,7 +62,7 @@ impl BlockView {
         }
         // Label the command "bypass" if it lets only one run through, and the block stays for the others.
         let name = if matches!(self.kind, BlockKind::Grace | BlockKind::Done) { "bypass" } else { "clear" };
-        line(name, &escape(self.command.as_deref().unwrap_or("no command of rlock's ends this")));
+        line(name, &escape(self.command.as_deref().unwrap_or("no rlock command ends this")));
     }
 }
 
@@ -107,7 +107,7 @@ impl Blocks<'_> {
         let left = self.left_until(held.until_ms);
         let note = if self.status.revoked.contains(&held.id) {
             let end = short_ms(ms(left));
-            format!("{who} was told to stop, and its lease ends in {end}; {}", now_advice([owner]))
+            format!("{who} was revoked, and its lease ends in {end}; {}", now_advice([owner]))
         } else {
             format!("to stop only {who}:")
         };
@@ -139,7 +139,7 @@ impl Blocks<'_> {
         ))
     }
 
-    /// Says how the `block` of the only holder ends, if that was told to stop and force-release would only wait.
+    /// Says how the `block` of the only holder ends, if that was revoked and force-release would only wait.
     fn after_revocation(&self, block: &BlockView) -> Option<String> {
         let KeyStatus { holders, revoked, .. } = self.status;
         if self.release().is_some() || !holders.iter().all(|held| revoked.contains(&held.id)) {

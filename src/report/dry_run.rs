@@ -280,7 +280,7 @@ fn period_start(run: &RunSettings) -> Option<String> {
 
 /// Names the run's ID, as in `the period from 2027-03-01 02:30`.
 fn work(run: &RunSettings) -> String {
-    let id = || ticked(run.once.as_ref().map_or("", |once| &once.work.id));
+    let id = || format!("ID {}", ticked(run.once.as_ref().map_or("", |once| &once.work.id)));
     period_start(run).map_or_else(id, |start| format!("the period from {start}"))
 }
 

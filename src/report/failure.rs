@@ -3,6 +3,7 @@
 mod explanation;
 mod reason;
 
+use self::explanation::INTERRUPTED;
 pub(crate) use self::explanation::{Explanation, FORCE_RELEASED};
 use super::phrases::brief_id;
 use super::revoked_by;
@@ -37,7 +38,12 @@ pub(super) fn describe(run: &LogEntry, log: &History) -> String {
 /// neither the command nor a person. Alert rules match its words, so it has no [`Explanation`].
 pub(super) fn label(run: &LogEntry, log: &History) -> String {
     let remark = id_without_attempts(run, log).map(|_| format!(", {NO_ATTEMPTS}"));
-    format!("{} on {}{}", how(run), host(Owner::from_members(&run.metadata)), remark.unwrap_or_default())
+    format!(
+        "{} on {}{}",
+        how(run).unwrap_or("told to stop".into()),
+        host(Owner::from_members(&run.metadata)),
+        remark.unwrap_or_default()
+    )
 }
 
 /// Formats the run's ID of `--once`, if that has no attempts left.
@@ -52,15 +58,17 @@ fn text(run: &LogEntry, log: &History, remark: &str) -> String {
     let host = host(Owner::from_members(&run.metadata));
     let is_revoked =
         run.result == Some(RunResult::ForceReleased) || explanation.as_ref().is_some_and(Explanation::is_force_release);
-    let start = explanation.map_or_else(|| format!("{} on {host}", how(run)), |explanation| explanation.on(&host));
+    let plain = || format!("{} on {host}", how(run).unwrap_or(INTERRUPTED.into()));
+    let start = explanation.map_or_else(plain, |explanation| explanation.on(&host));
     match revoked_by(run).or_else(|| revoked_by(log.revocation(run.id?)?)) {
         Some(by) if is_revoked => format!("{start} {by}{remark}"),
         _ => format!("{start}{remark}{}", stderr_summary(run, log).unwrap_or_default()),
     }
 }
 
-fn how(run: &LogEntry) -> String {
-    match (run.result, run.cause(), run.signal(), run.code) {
+/// `None` for a run that has failed only because a signal interrupted it.
+fn how(run: &LogEntry) -> Option<String> {
+    Some(match (run.result, run.cause(), run.signal(), run.code) {
         (Some(RunResult::Lost), ..) => "lost the lock".into(),
         _ if run.is_step() && run.outcome == Some(word(ExitKind::Lost)) => "lost the lock".into(),
         (Some(RunResult::ForceReleased), ..) => "force-released".into(),
@@ -77,8 +85,8 @@ fn how(run: &LogEntry) -> String {
         _ if run.outcome == Some(word(ExitKind::Interrupted)) => "interrupted while waiting".into(),
         (_, _, Some(number), _) => format!("killed by {}", signal::name(number)),
         (_, _, _, Some(code @ 1..)) => format!("exit {code}"),
-        _ => "told to stop".into(),
-    }
+        _ => return None,
+    })
 }
 
 /// Returns the error from the run's kept stderr, as in `: No space left on device`. A long line keeps its end, where

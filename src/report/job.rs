@@ -159,10 +159,10 @@ impl JobView {
         Self { jobs: rows::views(&whole, &health.by_name(&problems, deadlines), &adviser, &still_due, lock), ..whole }
     }
 
-    /// Builds the view of a `pattern` that matches no job.
-    pub(crate) fn unmatched(pattern: &str) -> Self {
+    /// Builds the view of a `pattern` that matches no job, or only those that are retired.
+    pub(crate) fn unmatched(pattern: &str, is_retired: bool) -> Self {
         let mut whole = Self::new(pattern, &History::default(), None, &Configured::default());
-        whole.detail = "no such job is on record, or it is retired".into();
+        whole.detail = if is_retired { "the job is retired" } else { "no such job is in the log" }.into();
         Self { jobs: vec![RowView::of_key(&whole)], ..whole }
     }
 
@@ -193,7 +193,7 @@ fn reason(
         (Some(problem), ..) => detail::cause(problem, log),
         (_, Some(holder), _) => holder,
         (.., Some(open)) => (detail::still_due(open), None),
-        _ if state == JobState::Missing => ("no run on record".into(), None),
+        _ if state == JobState::Missing => ("no run in the log".into(), None),
         _ => (deadline.map(|it| detail::deadline(it, log.now_ms)).unwrap_or_default(), None),
     }
 }

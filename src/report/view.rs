@@ -11,7 +11,7 @@ use super::freezes::FreezeView;
 use super::phrases::{self, MOST_SHOWN, NOT_RENEWING, and_more, kind, kind_name};
 use super::related_keys::CAUTION;
 use super::servers::ServerView;
-use super::{OnceView, PausedView, TurnView};
+use super::{OnceView, PausedView, TurnView, command_process};
 use crate::claim::Owner;
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::ms;
@@ -51,7 +51,7 @@ pub struct KeyView {
     /// From `inspect`: the paused runs, each with its claim, its owner and `paused_ms` (null if it may be dead instead).
     pub paused: Vec<PausedView>,
     /// From `inspect`, on the holder's host and as its user: the nested runs that take turns. Each has its owner, the
-    /// `claim` that it adopts, whether it is `waiting`, and the `elapsed_ms` of its wait or its turn.
+    /// `claim` that it uses, whether it is `waiting`, and the `elapsed_ms` of its wait or its turn.
     pub turns: Vec<TurnView>,
     /// From `inspect`: the waiters of a possible deadlock that involves the key, as a message.
     pub cycle: Option<String>,
@@ -60,7 +60,7 @@ pub struct KeyView {
     pub done: Option<OnceView>,
     /// From `inspect`: an ID of --once that was started after `done` and has no success, with the same fields.
     pub started: Option<OnceView>,
-    /// From `inspect -v`: every ID of --once on record, oldest first, with the fields of `done`.
+    /// From `inspect -v`: every recorded ID of --once, oldest first, with the fields of `done`.
     pub ids: Vec<OnceView>,
     /// Another program's lock on the key, or a wait that the store imposes: the `kind` is then delay or recovery.
     pub foreign: Option<ForeignView>,
@@ -82,6 +82,9 @@ pub struct KeyView {
     pub(crate) zones: Vec<String>,
     /// From `inspect`: true if the server says that it is a replica, which grants no locks.
     pub(crate) replica: bool,
+    /// Whether the key is free, and its log is known to have no run.
+    #[serde(skip)]
+    pub(crate) has_no_runs: bool,
     /// Whose keys these are, if the store keeps them per user.
     #[serde(skip)]
     whose: Option<String>,
@@ -132,9 +135,12 @@ pub struct HolderView {
     /// The owner.
     #[serde(flatten)]
     pub who: Owner,
-    /// What the log adds to `told to stop`, as in ` 40s ago`.
+    /// What the log adds to `revoked`, as in ` 40s ago`.
     #[serde(skip)]
-    when_told: String,
+    when_revoked: String,
+    /// The command's process, if it runs on this host.
+    #[serde(skip)]
+    command: Option<String>,
 }
 
 /// A claim that waits.
@@ -216,7 +222,8 @@ impl HolderView {
             process: entry.process,
             ended: !entry.process && !owner.acquired,
             who: owner,
-            when_told: String::new(),
+            when_revoked: String::new(),
+            command: None,
         }
     }
 
@@ -224,11 +231,17 @@ impl HolderView {
     pub(crate) fn add_revocation(&mut self, revocation: &LogEntry, held: &Entry, now_ms: u64) {
         self.revoked_by = revocation.by.as_deref().map(Owner::from_members);
         self.reason.clone_from(&revocation.reason);
-        self.when_told = format!(" {} ago", short_ms(now_ms.saturating_sub(revocation.at_ms)));
+        self.when_revoked = format!(" {} ago", short_ms(now_ms.saturating_sub(revocation.at_ms)));
         // No revoked holder renews, so only a renewal that was overdue by then says anything.
         if Self::new(held, false, revocation.at_ms).not_renewed_ms.is_some() {
-            self.when_told += NOT_RENEWING;
+            self.when_revoked += NOT_RENEWING;
         }
+    }
+
+    /// Adds the command's process, if this host has it.
+    pub(crate) fn find_command(&mut self) {
+        let rlock_pid = self.who.pid.filter(|_| self.process && !self.who.acquired);
+        self.command = rlock_pid.and_then(|pid| command_process::describe(self.claim, pid));
     }
 
     /// Whether an `acquire` that follows a CI job has made the claim, and renews it on time.
@@ -236,19 +249,22 @@ impl HolderView {
         self.who.ci_job.is_some() && !self.revoked && self.not_renewed_ms.is_none()
     }
 
-    /// Describes a former holder, as in `backup@db1 pid 4121 (pg_dump) for 12m`.
+    /// Describes a former holder, as in `backup@db1 (pg_dump, rlock pid 4121) for 12m`.
     pub fn past(&self) -> String {
         format!("{} for {}", self.who.shown(), short_ms(self.held_ms))
     }
 
-    /// Describes a current holder, as in `backup@db1 pid 4121 (pg_dump) for 12m, lease 21s left`.
+    /// Describes a current holder, as in `backup@db1 (pg_dump, rlock pid 4121) for 12m, lease 21s left`.
     pub fn line(&self) -> String {
-        let told = if self.revoked { ", told to stop" } else { "" };
+        let told = if self.revoked { ", revoked" } else { "" };
         format!("{}{}, lease {} left{told}{}", self.past(), self.end(), short_ms(self.left_ms), self.late(", "))
     }
 
     /// The lines of `inspect` below the owner, each as a name and a text.
     fn details(&self, line: &mut impl FnMut(&str, &str)) {
+        if let Some(command) = &self.command {
+            line("command", command);
+        }
         if let Some(slot) = self.who.slot {
             line("slot", &slot.to_string());
         }
@@ -263,7 +279,7 @@ impl HolderView {
         }
 
         line("since", &format!("{} ({})", self.since_at, short_ms(self.held_ms)));
-        let told = if self.revoked { format!("; told to stop{}", self.when_told) } else { String::new() };
+        let told = if self.revoked { format!("; revoked{}", self.when_revoked) } else { String::new() };
         let late = self.late("; ");
         line("lease", &format!("{} left of {}{told}{late}", short_ms(self.left_ms), short_ms(self.ttl_ms)));
         if let Some(why) = &self.outlived {
@@ -370,6 +386,7 @@ impl KeyView {
             failing_hosts: Vec::new(),
             zones: Vec::new(),
             replica: false,
+            has_no_runs: false,
             whose: status.whose.clone(),
             is_unordered: status.is_unordered,
             certainty: status.certainty,
@@ -390,6 +407,9 @@ impl KeyView {
         if self.free {
             let whose = self.whose.as_ref().map(|whose| format!("in {}", escape(whose)));
             line("free", &whose.unwrap_or_default());
+        }
+        if self.has_no_runs {
+            line("note", "the log has no run of this key");
         }
         if let Some(failure) = &self.failure {
             line("failed", failure);

@@ -194,7 +194,7 @@ fn latency(node: &ServerReport, ttl: Duration) -> Option<Finding> {
     let round_trip = node.round_trip.filter(|round_trip| timing::is_short_for(ttl, *round_trip))?;
     let what = format!("the ttl of {} is less than 100 round trips of {}", short(ttl), short(round_trip));
     let why = "a failed renewal leaves little time to retry, so commands are stopped needlessly";
-    let fix = format!("give --ttl {}s or more", (round_trip * 100).as_secs() + 1);
+    let fix = format!("pass --ttl {}s or more", (round_trip * 100).as_secs() + 1);
     Some(Finding::problem("ttl", what, why, fix).on(&node.name))
 }
 

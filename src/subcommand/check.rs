@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::client::RetryingClient;
+use super::jobs::FoundJobs;
 use super::read_ahead::ReadAhead;
 use super::{jobs, store_fault};
 use crate::clock::ms;
@@ -94,7 +95,7 @@ fn check_all(
             judged.insert(key.clone(), view.or_failed(result));
         }
     };
-    let (mut jobs, damage) = match jobs::read(client, &Patterns::default(), settings, &mut judge) {
+    let FoundJobs { mut jobs, retired, damage } = match jobs::read(client, &Patterns::default(), settings, &mut judge) {
         Ok(found) => found,
         Err(error) => return vec![finding("*", ExitKind::of(&error), &format!("{error:#}"))],
     };
@@ -112,7 +113,8 @@ fn check_all(
     };
     views.extend(damage.keys().map(|(key, why)| finding(key.as_str(), ExitKind::Config, why)));
     if views.is_empty() {
-        let why = name.map_or_else(|| jobs::none_found(&client.store.name(), &Patterns::default()), no_such_job);
+        let why =
+            name.map_or_else(|| jobs::none_found(&client.store.name(), &Patterns::default(), &retired), no_such_job);
         views.push(finding("*", ExitKind::No, &why));
     }
     views
@@ -161,7 +163,7 @@ fn job_named<'a>(key: &'a JobView, name: &str) -> Option<&'a RowView> {
 }
 
 fn no_such_job(name: &str) -> String {
-    format!("no job named {} is on record, or it is retired", ticked(name))
+    format!("no job named {} is in the log, or it is retired", ticked(name))
 }
 
 /// Reads the keys that are checked.
@@ -368,7 +370,7 @@ impl CheckView {
                     &format!("a success is remembered for only {}: {advice}", short_ms(kept_ms)),
                 );
             }
-            _ => self.add(ExitKind::No, &with_name(name, "no success on record")),
+            _ => self.add(ExitKind::No, &with_name(name, "no success in the log")),
         }
     }
 

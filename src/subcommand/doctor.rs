@@ -68,7 +68,7 @@ pub(crate) fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Re
     }
     if settings.store.url.tls_access().iter().any(|access| access.tls.is_insecure == Some(true)) {
         let why = "anyone on the network's path can pose as the server, learn the login, and grant a lock twice";
-        let fix = "remove tls-insecure, and give the server's certificate or its issuer's with --tls-ca";
+        let fix = "remove tls-insecure, and pass the server's certificate or its issuer's with --tls-ca";
         diagnosis.findings.push(Finding::problem(
             "tls_verification",
             "the server's certificate is not verified",

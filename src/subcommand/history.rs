@@ -63,8 +63,8 @@ struct EntryView<'a> {
     renewals: Option<u64>,
     /// Who force-released the claim, with host, pid, user and label as below.
     by: Option<Owner>,
-    /// The text of the --reason given to force-release, the description of the event outlived, or the background
-    /// process that rlock has stopped.
+    /// The text of the --reason given to force-release, the description of the event outlived, the background
+    /// process that rlock has stopped, or the mistake for which it has refused the run.
     reason: Option<&'a str>,
     /// Who released the claim, in the same form as `by`, if that was not where it was acquired.
     released_by: Option<Owner>,

@@ -15,7 +15,8 @@ use crate::lock::cycle::survey::cycle_through;
 use crate::report::blocks::Blocks;
 use crate::report::table::wrapped;
 use crate::report::{
-    KeyView, Logger, Notice, OnceView, PauseNotice, PausedView, RunNotice, Screen, TurnView, cycle_steps, hosts, job,
+    HolderView, KeyView, Logger, Notice, OnceView, PauseNotice, PausedView, RunNotice, Screen, TurnView, cycle_steps,
+    hosts, job,
 };
 use crate::settings::Settings;
 use crate::store::StoreErrorKind::Config;
@@ -89,10 +90,14 @@ pub(super) fn full_view(
         None => patiently(end, read_log),
     };
     logs.as_ref().err().filter(|error| error.is_transient()).into_iter().for_each(&mut warn);
-    let mut log = logs.unwrap_or_default().pop().unwrap_or_default();
+    let log = logs.ok().and_then(|mut logs| logs.pop());
+    let is_empty = log.as_ref().is_some_and(|log| log.entries.is_empty() && log.totals.count() == 0);
+    view.has_no_runs = is_empty && view.free && view.waiting() == 0 && settings.options.log.entries > 0;
+    let mut log = log.unwrap_or_default();
     view.paused = paused(&store.name(), key, status, &&log);
     keep_newest(&mut log.entries, shown, shown);
     add_from_log(&log, status, &mut view);
+    view.holders.iter_mut().for_each(HolderView::find_command);
 
     let records = patiently(end, |deadline| store.once_records(key, deadline));
     let records = once::current(records.inspect_err(&mut warn).unwrap_or_default());
@@ -163,7 +168,7 @@ fn wrapped_command(line: &str, width: usize) -> String {
     text + "\n"
 }
 
-/// Adds who has told a holder to stop, when and why, and why a lock outlives its command or CI job.
+/// Adds who has revoked a holder, when and why, and why a lock outlives its command or CI job.
 fn add_from_log(log: &History, status: &KeyStatus, view: &mut KeyView) {
     for (holder, held) in view.holders.iter_mut().zip(&status.holders) {
         holder.outlived = log.why_outlived(holder.claim, &holder.who.to_members()).map(Into::into);

@@ -22,14 +22,23 @@ pub(super) fn require_log(client: &RetryingClient<'_>) -> Result<(), Error> {
     Err(ExitKind::Config.error("the log is turned off, so nothing is known of any job; raise log-entries"))
 }
 
-/// Returns the jobs that match `patterns` and are not retired, worst first. Includes jobs that the store does not know,
+/// What a search for jobs has found.
+pub(super) struct FoundJobs {
+    /// The jobs that are not retired, worst first.
+    pub(super) jobs: Vec<JobView>,
+    /// The keys whose jobs are retired.
+    pub(super) retired: Vec<String>,
+    pub(super) damage: Damage,
+}
+
+/// Returns the jobs that match `patterns`. Includes jobs that the store does not know,
 /// if the config file expects them or has an error for them. Shows `each` what was read of a key that the store knows.
 pub(super) fn read(
     client: &mut RetryingClient<'_>,
     patterns: &Patterns,
     settings: &Settings,
     each: &mut dyn FnMut(&Key, &KeyStatus, &History),
-) -> anyhow::Result<(Vec<JobView>, Damage)> {
+) -> anyhow::Result<FoundJobs> {
     require_log(client)?;
     let Settings { expected, audit, .. } = settings;
     let mut jobs = Vec::new();
@@ -53,17 +62,18 @@ pub(super) fn read(
     // Fail if an expected key was not read: the search silently skips logs that this user may not read.
     if let Some(key) = unread.iter().find(|key| !damage.has(key)) {
         let why = format!(
-            "the config file expects {}, but this user may not read its log; give a pattern without it",
+            "the config file expects {}, but this user may not read its log; pass a pattern that leaves it out",
             ticked(key.as_str())
         );
         return Err(ExitKind::Refused.error(why).into());
     }
     add_refused(client, &mut jobs, &mut damage, patterns, settings)?;
+    let retired = jobs.iter().filter(|job| job.state == JobState::Retired).map(|job| job.key.clone()).collect();
     // Drop retired jobs, and jobs of which nothing is known. A job looks unknown if its first run began after its
     // lock was read.
     jobs.retain(|job| job.state != JobState::Retired && !job.is_unknown());
     jobs.sort_by_cached_key(|job| job.state);
-    Ok((jobs, damage))
+    Ok(FoundJobs { jobs, retired, damage })
 }
 
 /// Adds the jobs whose runs fail without a log entry, because of a damaged record or a config error.
@@ -105,17 +115,24 @@ pub(super) fn check_records(client: &mut RetryingClient<'_>, key: &Key) -> anyho
     client.request(|store, deadline| store.repairs().map_or(Ok(()), |store| store.check_records(key, deadline)))
 }
 
-/// Returns the message for a search that found no job.
-pub(super) fn none_found(store: &str, patterns: &Patterns) -> String {
-    let Some(pattern) = patterns.given().first() else {
-        return format!(
-            "no job is on record in {store}: it has lost its data, is the wrong store, or no run has logged"
-        );
-    };
-    format!(
-        "no job that matches {} is on record in {store}; a pattern must match the whole key, and a store can lose its \
-         data (for all jobs, see: {})",
-        ticked(pattern),
-        suggestion::command("status", &[])
-    )
+/// Whether `pattern` matches one of the `retired` keys.
+pub(super) fn is_retired(pattern: &str, retired: &[String]) -> bool {
+    retired.iter().any(|key| glob::selects(Some(pattern), key))
+}
+
+/// Returns the message for a search that found no job, other than those of the `retired` keys.
+pub(super) fn none_found(store: &str, patterns: &Patterns, retired: &[String]) -> String {
+    match patterns.given().first() {
+        None if retired.is_empty() => {
+            format!("no jobs in {store}; if any have run, this is the wrong store or it has lost its data")
+        }
+        None => format!("every job in {store} is retired"),
+        Some(pattern) if is_retired(pattern, retired) => {
+            format!("every job that matches {} is retired", ticked(pattern))
+        }
+        Some(pattern) => {
+            let all = suggestion::command("status", &[]);
+            format!("no job matches {} in {store}; to see all jobs, run: {all}", ticked(pattern))
+        }
+    }
 }

@@ -147,7 +147,7 @@ impl Retirement<'_> {
             RetirePlan::Nothing(why) if is_named => self.refuse(key, ExitKind::No, &why),
             RetirePlan::Nothing(_) => {}
             RetirePlan::Expected => {
-                let why = "the config file expects this job; first remove the job's table from that file";
+                let why = "the config file expects this job; first remove the job's section from that file";
                 self.refuse(key, ExitKind::No, why);
             }
         }
@@ -180,13 +180,20 @@ impl Retirement<'_> {
     }
 
     /// Says what an entry has changed, given the key's `later` log.
-    fn confirm(&mut self, PlannedEntry { key, log, lock, configured, .. }: &PlannedEntry, later: &History) {
+    fn confirm(&mut self, PlannedEntry { key, entry, log, lock, configured }: &PlannedEntry, later: &History) {
         let target = self.target;
         let after = health(later, lock.as_ref(), configured);
         let has_ended =
             if target.is_whole_key() { later.totals.expected.retired } else { after.ends(target).is_empty() };
         if !has_ended {
-            return self.refuse(key, ExitKind::No, "it has just run again, or this user cannot write its log");
+            let why = if later.entries.iter().any(|logged| logged.id == entry.id) {
+                "it has just run again"
+            } else if later.entries == log.entries {
+                "the store did not write to its log; this user may lack the permission"
+            } else {
+                "it has just run again, or this user cannot write its log"
+            };
+            return self.refuse(key, ExitKind::No, why);
         }
         self.reported.insert(key.clone());
         if self.settings.output.quiet == 0 {

@@ -15,16 +15,16 @@ use crate::settings::{Patterns, Settings, Since};
 use crate::store::glob;
 use crate::text::{instant, short_ms, shown};
 
-/// The width of the bar in the SHARE column, in characters.
+/// The width of the bar in the IN USE column, in characters.
 const BAR: u64 = 10;
 /// The minimum terminal width for printing two groups of columns side by side.
 const WIDE: usize = 120;
 /// The column headings: the key, then three groups that become separate tables on a narrow terminal.
 const COLUMNS: [&[&str]; 4] = [
     &["KEY"],
-    &["RUNS", "OK", "FAILED", "BUSY", "LOST", "FORCED", "RELEASED", "CUT", "LAST OK"],
-    &["HELD p50/p90/max", "WAITED p50/p90/max", "OVER", "SHARE"],
-    &["DONE", "TIMEOUTS", "LAST FAILURE"],
+    &["RUNS", "OK", "FAILED", "BUSY", "LOST", "FORCED", "RELEASED", "TRIMMED", "LAST OK"],
+    &["HELD p50/p90/max", "WAITED p50/p90/max", "SPAN", "IN USE"],
+    &["ALREADY DONE", "GAVE UP", "LAST FAILURE"],
 ];
 
 #[derive(Serialize)]

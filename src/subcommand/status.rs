@@ -5,7 +5,7 @@ use std::env;
 use std::io::{self, IsTerminal as _, Write as _};
 
 use super::client::RetryingClient;
-use super::damage::Damage;
+use super::jobs::FoundJobs;
 use super::{jobs, store_fault};
 use crate::exit::{Exit, ExitKind};
 use crate::file::output::Blocking;
@@ -24,10 +24,10 @@ const LEAST_DETAIL: usize = 20;
 /// Prints the state of each matching job. Exits 1 if a job has a problem or none exists, and 78 if a key is damaged.
 pub(crate) fn status(settings: &Settings, patterns: &Patterns) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
-    let (mut jobs, damage) = read(&mut client, patterns, settings)?;
+    let FoundJobs { mut jobs, retired, damage } = read(&mut client, patterns, settings)?;
     client.note_default_store();
     if jobs.is_empty() {
-        client.logger.log(&Notice::Warning(&jobs::none_found(&client.store.name(), patterns)));
+        client.logger.log(&Notice::Warning(&jobs::none_found(&client.store.name(), patterns, &retired)));
     }
     let code = if jobs.first().is_none_or(|worst| worst.problem) { ExitKind::No } else { ExitKind::Ok };
     jobs.retain(|job| job.problem || settings.output.quiet == 0);
@@ -54,15 +54,15 @@ pub(super) fn read(
     client: &mut RetryingClient<'_>,
     patterns: &Patterns,
     settings: &Settings,
-) -> anyhow::Result<(Vec<JobView>, Damage)> {
-    let (mut jobs, damage) = jobs::read(client, patterns, settings, &mut |_, _, _| {})?;
+) -> anyhow::Result<FoundJobs> {
+    let FoundJobs { mut jobs, retired, damage } = jobs::read(client, patterns, settings, &mut |_, _, _| {})?;
     jobs.extend(store_fault::row(client, &jobs));
     if patterns.given().len() > 1 {
         let unmatched = BTreeSet::from_iter(patterns.unmatched(jobs.iter().map(|job| job.key.as_str())));
-        jobs.extend(unmatched.into_iter().map(JobView::unmatched));
+        jobs.extend(unmatched.into_iter().map(|it| JobView::unmatched(it, jobs::is_retired(it, &retired))));
     }
     jobs.sort_by_cached_key(|job| job.state);
-    Ok((jobs, damage))
+    Ok(FoundJobs { jobs, retired, damage })
 }
 
 /// Formats the jobs of `keys`, one per line and worst first. On a terminal of `width` columns, long details wrap within

@@ -91,7 +91,7 @@ impl Thaw<'_> {
         let shown = ticked(pattern);
         let why = if is_unknown {
             self.client.note_default_store();
-            jobs::none_found(&self.client.store.name(), &Some(pattern).into())
+            jobs::none_found(&self.client.store.name(), &Some(pattern).into(), &[])
         } else if is_unfrozen {
             format!("{shown} is not frozen; if a freeze has expired or was lost, jobs may have run since")
         } else {

@@ -9,7 +9,9 @@ use std::path::PathBuf;
 pub(crate) const RELEASE: &str = "1aa683d7";
 
 /// What has changed on purpose, with an upgrade step in the changelog. These lines replace those of the fixtures.
-const CHANGED: &str = "";
+const CHANGED: &str = "\
+stats: KEY RUNS OK FAILED BUSY LOST FORCED RELEASED TRIMMED LAST_OK HELD_p50/p90/max WAITED_p50/p90/max SPAN IN_USE
+    ALREADY_DONE GAVE_UP LAST_FAILURE";
 
 const WIDTH: usize = 120;
 

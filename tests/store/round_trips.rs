@@ -347,7 +347,7 @@ fn the_warnings_of_freeze_take_no_round_trip_for_each_name() {
     let freeze = |line: &str, prefix: &str| {
         let names = (0..30).map(|n| format!("{prefix}:{n}"));
         let (done, usage) = far.measure(fixture.rlock(line.split(' ').map(String::from).chain(names)));
-        (done.code(0).stderr.matches("has no run on record").count(), usage.round_trips)
+        (done.code(0).stderr.matches("has no recorded run").count(), usage.round_trips)
     };
     let (_, when_quiet) = freeze("freeze -q --for=1m", "a");
     let (warnings, round_trips) = freeze("freeze --for=1m", "b");

@@ -115,15 +115,13 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// Says why rlock refused the run, if it did.
+    /// Says why rlock refused the run, if it did. The entry may have a more exact reason.
     pub(crate) fn refusal(self) -> Option<&'static str> {
         Some(match self {
-            Self::UnusableName => {
-                "its key, ID, name or store has an unexpanded or empty variable, or a stray character"
-            }
-            Self::EmptyLine => "its line of -c is empty",
-            Self::BashSyntax => "its line needs --shell bash",
-            Self::UncheckedPipe => "its line has a pipe without pipefail",
+            Self::UnusableName => "its key, ID, name or store's path has a mistake",
+            Self::EmptyLine => "its shell command is empty",
+            Self::BashSyntax => "its shell command needs --shell bash",
+            Self::UncheckedPipe => "its shell command has a pipe without pipefail",
             Self::UnnamedJob => "another command has taken its ID, so it needs a --name",
             Self::WrongClock => "a clock is wrong by more than an hour",
             _ => return None,

@@ -11,7 +11,7 @@ use crate::text::shown;
 
 /// What has ended a run. A log entry has this text as its `loss` if force-release revoked the claim.
 pub(crate) const FORCE_RELEASED: &str = "force-released";
-const TOLD_TO_STOP: &str = "told to stop";
+pub(super) const INTERRUPTED: &str = "interrupted";
 const SEE_STDERR: &str = "see rlock's stderr on that host";
 
 /// Why a run ended, where rlock knows more than the command's exit status.
@@ -30,14 +30,14 @@ impl Explanation {
         } else if run.event == LogEvent::Lost || run.reports_loss() {
             Some(Self::of_loss(run, log))
         } else if let Some(why) = run.cause().and_then(Cause::refusal) {
-            Some(Self::because("not run", why))
+            Some(Self::of_refusal(run, why))
         } else if run.is_emptying() {
             let file = run.emptied_file().map_or("its output file".into(), |file| shown(file, MOST_SHOWN + 1));
             Some(Self::because("skipped", &format!("but the shell has emptied {file}")))
         } else if run.cause() == Some(Cause::TimedOut) {
             Some(Self::plain("gave up waiting"))
         } else if run.cause() == Some(Cause::Stopped) && run.stopped_work().is_some() {
-            Some(Self::of_stop(TOLD_TO_STOP, run))
+            Some(Self::of_stop(INTERRUPTED, run))
         } else {
             Self::of_outcome(run)
         }
@@ -45,7 +45,7 @@ impl Explanation {
 
     /// Like [`Self::of`], and also explains a run that has passed a signal to stop on to its command.
     pub(super) fn of_failure(run: &LogEntry, log: &History) -> Option<Self> {
-        Self::of(run, log).or_else(|| run.was_told_to_stop().then(|| Self::plain(TOLD_TO_STOP)))
+        Self::of(run, log).or_else(|| run.was_told_to_stop().then(|| Self::plain(INTERRUPTED)))
     }
 
     fn plain(what: &'static str) -> Self {
@@ -54,6 +54,11 @@ impl Explanation {
 
     fn because(what: &'static str, why: &str) -> Self {
         Self { what, why: Some(why.into()) }
+    }
+
+    /// `general` stands in if the entry does not have the exact reason.
+    fn of_refusal(run: &LogEntry, general: &str) -> Self {
+        Self::because("not run", &shown(run.why_refused().unwrap_or(general), MOST_SHOWN))
     }
 
     fn of_stop(what: &'static str, run: &LogEntry) -> Self {
@@ -101,7 +106,7 @@ impl Explanation {
             () if is(ExitKind::Unavailable) => Self::because("not run", "the store did not answer, or was failing"),
             () if is(ExitKind::Refused) => Self::because("not run", "the store refused the login or a request"),
             () if is_exactly(ExitKind::Usage) => Self::because("not run", "its wait could never have ended"),
-            () if is(ExitKind::Config) => Self::because("not run", "refused for a damaged record or a setting"),
+            () if is(ExitKind::Config) => Self::of_refusal(run, "refused because of a setting, or damaged data"),
             () if is_exactly(ExitKind::Os) => Self::because(failed, "the operating system refused what rlock needs"),
             () if is(ExitKind::Software) => Self::because(failed, SEE_STDERR),
             () => return None,

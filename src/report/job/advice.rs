@@ -191,7 +191,7 @@ impl Adviser<'_> {
         let job = deadline.job();
         let line = |at_ms: Option<u64>, remedy: &Remedy| {
             let run = at_ms.map_or("a run".into(), |at_ms| format!("the run of {}", self.time(&job, at_ms)));
-            let owed = detail::named(&job, &format!("{run} is still owed"));
+            let owed = detail::named(&job, &format!("{run} was missed"));
             let Advice { text, command, .. } = self.advice(&owed, Some(&job), remedy);
             let command = command.map(|command| format!(": {command}")).unwrap_or_default();
             format!("{}: {owed}. {text}{command}", ticked(self.key))
@@ -234,8 +234,9 @@ impl Adviser<'_> {
             Some(0) => ", and has no attempts left",
             _ => "",
         };
-        let which = period.map_or_else(|| ticked(&brief(&id)), |period| self.time(line, period.start_ms()));
-        format!("the run of {which} has failed{then}")
+        let of_period = |period: Interval| format!("of {}", self.time(line, period.start_ms()));
+        let which = period.map_or_else(|| format!("for ID {}", ticked(&brief(&id))), of_period);
+        format!("the run {which} has failed{then}")
     }
 
     fn advice(&self, problem: &str, job: Option<&JobSchedule>, remedy: &Remedy) -> Advice {
@@ -352,7 +353,7 @@ fn move_redirection(has_id: bool, is_declared: bool) -> String {
 pub(super) fn subject(health: &Health<'_>, open: &OnceId) -> String {
     match &open.period {
         Some(period) => format!("the period that began {}", minute_in(period.start_ms(), health.zone(&open.job))),
-        None => ticked(&brief(&open.id)),
+        None => format!("ID {}", ticked(&brief(&open.id))),
     }
 }
 

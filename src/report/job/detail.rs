@@ -35,7 +35,7 @@ pub(super) fn cause(problem: &Problem<'_>, log: &History) -> (String, Option<Str
             (overdue(missed, log) + &reason.unwrap_or_default(), missed.host.clone())
         }
         Problem::DatedAhead(ahead_ms) => (dated_ahead(*ahead_ms), None),
-        Problem::Missing => ("in the config file, but no run on record".into(), None),
+        Problem::Missing => ("in the config file, but the log has no run".into(), None),
     }
 }
 
@@ -53,6 +53,8 @@ pub(super) fn label(problem: &Problem<'_>, log: &History) -> String {
         Problem::Overdue(missed) => overdue(missed, log),
         // A process can give itself any name.
         Problem::KeptOpen(grant, _) => cause(&Problem::KeptOpen(grant, &RunNotice::kept_open_by(None)), log).0,
+        // Alert rules may match these words.
+        Problem::Missing => "in the config file, but no run on record".into(),
         _ => cause(problem, log).0,
     }
 }
@@ -133,7 +135,7 @@ pub(super) fn remarks(
         remarks.push(format!("a manual run counts only with the job's --name or, if it has none, {unnamed}"));
     }
     if health.is_full() {
-        remarks.push(format!("a key keeps only {MOST_JOBS} expected jobs, so give further jobs other keys"));
+        remarks.push(format!("a key keeps only {MOST_JOBS} expected jobs, so use other keys for further jobs"));
     }
     remarks
 }

@@ -10,9 +10,13 @@ use crate::report::metrics::run_file::{self, MeasuredRun};
 use crate::report::{Notice, ReportFile, RunNotice, RunOutcome, metrics, within};
 use crate::run::context::RunContext;
 use crate::run::ending::Ending;
+use crate::text::{abridged, cut_with_ellipsis};
 
 /// How long a hung file system may delay the exit.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How much of the cause of a refusal the log keeps, in characters and in bytes.
+const LONGEST_CAUSE: usize = 160;
+const LONGEST_CAUSE_BYTES: usize = 256;
 
 impl Reporter {
     /// Returns the log entry of `ending`, with the run's counts and how long it has waited for or held the lock.
@@ -43,6 +47,7 @@ impl Reporter {
             .with_owed(self.is_owed)
             .with_same_program(self.has_same_program)
             .with_stopped_work(self.stopped_work.clone())
+            .with_why_refused(ending.why().or(self.report.why.as_deref()).map(without_advice))
             .with_stderr(context.stderr.as_deref())
             .with_killed_late_ms(self.report.killed_late_ms)
             .with_loss(self.loss)
@@ -99,6 +104,14 @@ impl Reporter {
             Err(error) => self.logger.log(&Notice::MetricsNotWritten(path, &error)),
         }
     }
+}
+
+/// Shortens an `error` to its cause, for the log. A quoted key or ID may have a semicolon of its own.
+fn without_advice(error: &str) -> String {
+    let error = error.strip_prefix("not run: ").unwrap_or(error);
+    let mut causes = error.match_indices("; ").map(|(at, _)| &error[..at]);
+    let cause = causes.find(|cause| cause.matches('`').count().is_multiple_of(2)).unwrap_or(error);
+    cut_with_ellipsis(&abridged(cause, LONGEST_CAUSE), LONGEST_CAUSE_BYTES)
 }
 
 /// The run as its metrics file sees it, which needs no store.

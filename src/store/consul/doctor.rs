@@ -113,10 +113,10 @@ fn lock_delay(url: &ConsulUrl, ttl: Duration) -> Finding {
     if url.node.is_none() && delay < ttl {
         let what = format!("the lock delay of {} is shorter than the ttl of {}", short(delay), short(ttl));
         let why = "when an agent leaves the cluster its sessions end at once, so the key may pass while a command runs";
-        let first = if ttl > LONGEST_DELAY { "give --ttl 60s or less" } else { "omit ?lock-delay=" };
-        return Finding::problem("lock-delay", what, why, format!("{first}, or give ?node= (see: man rlock-consul)"));
+        let first = if ttl > LONGEST_DELAY { "pass --ttl 60s or less" } else { "omit ?lock-delay=" };
+        return Finding::problem("lock-delay", what, why, format!("{first}, or pass ?node= (see: man rlock-consul)"));
     }
     let what = format!("a dead holder blocks its key for up to {}", short(ttl * TTLS_TO_EXPIRY + delay));
     let why = "Consul ends a session after twice its ttl, and then keeps the key locked for the lock delay";
-    Finding::note("lock-delay", what, why, "if that is too long, give a shorter --ttl, or ?node= with ?lock-delay=0s")
+    Finding::note("lock-delay", what, why, "if that is too long, pass a shorter --ttl, or ?node= with ?lock-delay=0s")
 }

@@ -166,7 +166,7 @@ impl Etcd {
         Ok(self.ttl.filter(|granted| *granted != request.ttl).map(|granted| {
             let seconds = granted.as_secs();
             let why = "etcd counts whole seconds, and at least 1.5 election timeouts";
-            Finding::note("ttl", format!("the lease in force is {seconds}s"), why, format!("give --ttl {seconds}s"))
+            Finding::note("ttl", format!("the lease in force is {seconds}s"), why, format!("pass --ttl {seconds}s"))
         }))
     }
 }

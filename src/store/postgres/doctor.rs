@@ -225,7 +225,7 @@ fn hosted(survey: &Survey, request: &DoctorRequest) -> Option<Finding> {
     let [takes, ttl, outage] = [RDS_FAILOVER, request.ttl, survived].map(short);
     let what = format!("a failover on RDS can take {takes}, and a ttl of {ttl} survives an outage of {outage}");
     let why = "when the primary fails, commands are stopped (79)";
-    let fix = format!("give --ttl {0}s and --store-timeout {0}s or more", request.ttl_surviving(ms(RDS_FAILOVER))?);
+    let fix = format!("pass --ttl {0}s and --store-timeout {0}s or more", request.ttl_surviving(ms(RDS_FAILOVER))?);
     (survey.is_on_rds && survived < RDS_FAILOVER).then(|| Finding::note("failover_time", what, why, fix))
 }
 

@@ -86,7 +86,7 @@ impl Zk {
             let what = format!("a ttl of {} becomes {}", short(request.ttl), short(request.ttl.clamp(least, most)));
             let why = "the lease is a session, and the server keeps its timeout within bounds";
             let fix = format!(
-                "give a --ttl from {} to {}, or change minSessionTimeout and maxSessionTimeout",
+                "pass a --ttl from {} to {}, or change minSessionTimeout and maxSessionTimeout",
                 short(least),
                 short(most)
             );

@@ -13,7 +13,7 @@ const CHECK: &str = "config";
 /// reported.
 pub(super) fn findings(audit: &Audit, store: &dyn Backend, known: Option<&str>) -> Vec<Finding> {
     let mistakes = audit.mistakes().into_iter().map(|mistake| {
-        let why = "the runs that the line applies to exit 78";
+        let why = "the runs that it applies to exit 78";
         Finding::problem(CHECK, "the config file has a mistake", why, mistake.to_string())
     });
     let mut findings: Vec<_> = mistakes.collect();
@@ -26,7 +26,7 @@ pub(super) fn findings(audit: &Audit, store: &dyn Backend, known: Option<&str>) 
         // Remember the error of the config file's top level, which comes first, so that it is not repeated for each
         // job's table that inherits the setting.
         general.extend(name.is_none().then(|| fix.clone()));
-        let whose = name.map_or("the config file".into(), |name| format!("the table of {}", ticked(name.as_str())));
+        let whose = name.map_or("the config file".into(), |name| format!("the section of {}", ticked(name.as_str())));
         let what = format!("the store cannot provide the settings in {whose}");
         findings.push(Finding::problem(CHECK, what, "its runs exit 78", fix));
     }

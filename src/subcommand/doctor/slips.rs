@@ -59,7 +59,7 @@ pub(super) fn findings(client: &mut RetryingClient<'_>, audit: &Audit, chosen: O
 
 fn out_of_time() -> Finding {
     let what = "there was no time to check the keys and IDs of all jobs";
-    Finding::note("keys", what, "an unexpanded placeholder may go unnoticed", "to check one job, give -k KEY")
+    Finding::note("keys", what, "an unexpanded placeholder may go unnoticed", "to check one job, pass -k KEY")
 }
 
 fn logged_keys(store: &mut dyn Backend, deadline: BootInstant) -> Vec<Key> {

@@ -74,7 +74,7 @@ impl Removal<'_> {
         }
 
         let further = self.remove_further(client, found, &mut left_undone);
-        let not_logged = self.log_removal(client).err().map(|why| format!("the removal is not on record: {why}"));
+        let not_logged = self.log_removal(client).err().map(|why| format!("the removal is not in the log: {why}"));
         for warning in left_undone.into_iter().chain(not_logged) {
             client.logger.log(&Notice::Warning(&format!("{}: {warning}", ticked(key.as_str()))));
         }

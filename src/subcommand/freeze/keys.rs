@@ -20,10 +20,11 @@ pub(super) fn select(
     settings: &Settings,
 ) -> anyhow::Result<BTreeSet<Key>> {
     let globs = patterns.without_names();
-    let mut keys = if globs.given().is_empty() { BTreeSet::new() } else { of_jobs(client, &globs, settings)? };
+    let (mut keys, retired) =
+        if globs.given().is_empty() { Default::default() } else { of_jobs(client, &globs, settings)? };
     if let Some(&pattern) = operands::unmatched(client, &globs, &keys).first() {
         client.note_default_store();
-        let why = jobs::none_found(&client.store.name(), &Some(pattern).into());
+        let why = jobs::none_found(&client.store.name(), &Some(pattern).into(), &retired);
         return Err(ExitKind::No.error(format!("nothing was frozen: {why}")).into());
     }
 
@@ -34,11 +35,16 @@ pub(super) fn select(
     Ok(keys)
 }
 
-fn of_jobs(client: &mut RetryingClient<'_>, globs: &Patterns, settings: &Settings) -> anyhow::Result<BTreeSet<Key>> {
-    let (jobs, _) = jobs::read(client, globs, settings, &mut |_, _, _| {})?;
+/// The keys of the jobs that match `globs`, and apart from them the retired keys.
+fn of_jobs(
+    client: &mut RetryingClient<'_>,
+    globs: &Patterns,
+    settings: &Settings,
+) -> anyhow::Result<(BTreeSet<Key>, Vec<String>)> {
+    let jobs::FoundJobs { jobs, retired, .. } = jobs::read(client, globs, settings, &mut |_, _, _| {})?;
     // `status` also has rows for a glob whose table in the config file is wrong.
     let of_keys = jobs.iter().filter(|job| job.gauges.has_log || !glob::has_wildcard(&job.key));
-    Ok(of_keys.flat_map(|job| Key::parse(&job.key)).collect())
+    Ok((of_keys.flat_map(|job| Key::parse(&job.key)).collect(), retired))
 }
 
 fn parse(client: &RetryingClient<'_>, name: &str) -> Result<Key, Error> {
@@ -55,7 +61,7 @@ fn warn_of_unknown(client: &mut RetryingClient<'_>, names: &[String], keys: &[Ke
     let mut logs = ReadAhead::new(keys);
     for (name, key) in names.iter().zip(keys) {
         if logs.history(client, key, 1).is_ok_and(|log| log.totals.count() == 0 && log.entries.is_empty()) {
-            let warning = format!("{} has no run on record in {store}; freezing it anyway", ticked(name));
+            let warning = format!("{} has no recorded run in {store}; freezing it anyway", ticked(name));
             client.logger.log(&Notice::Warning(&warning));
             // Let stderr catch up, since the logger drops lines once too many wait.
             client.flush();

@@ -79,11 +79,20 @@ fn rows(lines: &[&Line<'_>]) -> Vec<Vec<String>> {
         let held = entry.held_ms.map_or("-".into(), short_ms);
         let (event, details) = match folded {
             Some(folded) => ("skipped".into(), skips(folded)),
-            None => (shown(&word(&entry.event), 20), details(entry, &owner, losses)),
+            None => (event(entry), details(entry, &owner, losses)),
         };
         vec![local_time(losses.happened_ms(entry)), shown(key, 120), event, waited, held, owner.shown(), details]
     };
     iter::once(HEAD.map(str::to_owned).to_vec()).chain(lines.iter().map(row)).collect()
+}
+
+/// The EVENT column. It has the stored name, unless that would mislead.
+fn event(entry: &LogEntry) -> String {
+    match entry.event {
+        _ if entry.is_skip() => "skipped".into(),
+        LogEvent::Revoked => "revoked".into(),
+        _ => shown(&word(&entry.event), 20),
+    }
 }
 
 /// Summarizes folded skips, as in `28 already done (name dump), 2 busy since 2026-03-01 14:05:09`.
@@ -100,7 +109,7 @@ fn skips(Folded { since_ms, counts }: &Folded) -> String {
 fn in_words(name: &str) -> String {
     match name {
         "foreign_removed" => "another program's key".into(),
-        "stopped" => "told to stop".into(),
+        "stopped" => "interrupted".into(),
         name => name.replace('_', " "),
     }
 }

@@ -25,9 +25,9 @@ impl RetirePlan {
         }
         if log.totals.count() == 0 && log.totals.failures().is_empty() && health.activity() != JobState::Running {
             return Self::Nothing(if is_expected {
-                "it has never run; run it, or remove its table from the config file".into()
+                "it has never run; run it, or remove its section from the config file".into()
             } else {
-                "no run is on record; give a key as `rlock status` shows it".into()
+                "the log has no run of it; pass a key as `rlock status` shows it".into()
             });
         }
         if !target.is_whole_key() && ends.is_empty() {

@@ -12,6 +12,7 @@ use crate::settings::{Patterns, Settings};
 use crate::store::StoreErrorKind::{Config, Refused, Unavailable};
 use crate::subcommand::client::RetryingClient;
 use crate::subcommand::damage::Damage;
+use crate::subcommand::jobs::FoundJobs;
 use crate::subcommand::{jobs, status};
 use crate::text::shown;
 
@@ -55,14 +56,14 @@ impl Subject for WatchedJobs {
 
     fn read(&self, client: &mut RetryingClient<'_>, step: Duration) -> Reading<JobView> {
         client.single_try = Some(step);
-        let (jobs, damage) =
+        let FoundJobs { jobs, retired, damage } =
             status::read(client, &self.patterns, &self.settings).map_err(|error| match ExitKind::of(&error) {
                 ExitKind::Config | ExitKind::Usage => Config.error(format!("{error:#}")),
                 ExitKind::Refused => Refused.error(format!("{error:#}")),
                 _ => Unavailable.error(format!("{error:#}")),
             })?;
         if jobs.is_empty() {
-            return Err(Unavailable.error(jobs::none_found(&client.store.name(), &self.patterns)));
+            return Err(Unavailable.error(jobs::none_found(&client.store.name(), &self.patterns, &retired)));
         }
         Ok((jobs, damage))
     }

@@ -121,7 +121,7 @@ impl Operator {
     }
 }
 
-const ANY: [&str; 2] = ["CONFIG SET ", "give "];
+const ANY: [&str; 2] = ["CONFIG SET ", "pass "];
 
 /// Kills the first server, and returns the one of `heirs` that takes over.
 fn fail_over<'a>(servers: &'a mut [Server], heirs: &[usize]) -> &'a Server {
@@ -152,7 +152,7 @@ fn a_server_that_cannot_be_changed_outwaits_the_leases_that_it_forgot() {
     let mut operator = Operator::new("12s");
     let mut servers = [Server::start()];
     operator.url = servers[0].url();
-    assert_eq!(operator.follow_all(&servers, &["give "]), "");
+    assert_eq!(operator.follow_all(&servers, &["pass "]), "");
     operator.jobs_survive(|| {
         operator.rlock("acquire --ttl=30s -k kept").done().code(0);
         let end_ms = open(&operator.url).0.inspect(&key("kept"), ample()).unwrap().holders[0].until_ms;
@@ -196,7 +196,7 @@ fn under_sentinel_jobs_outlive_the_master() {
     let mut operator = Operator::new("3s");
     let mut place = Sentinel::with_failover();
     operator.url = place.url();
-    assert_eq!(operator.follow_all(place.servers(), &["CONFIG SET ", "give --ttl", "give --wait-replicas"]), "");
+    assert_eq!(operator.follow_all(place.servers(), &["CONFIG SET ", "pass --ttl", "pass --wait-replicas"]), "");
     assert_eq!((&*operator.options["--ttl"], operator.options.get("--wait-replicas")), ("20s", None));
     operator.jobs_survive(|| fail_over(place.servers_mut(), &[1, 2]));
 }
@@ -242,7 +242,7 @@ fn settings_that_need_every_replica_are_taken_back() {
     operator.options.insert("--wait-replicas".into(), "1".into());
     // Only the replicas have it now, where it does no harm until they are promoted.
     place.servers()[..3].iter().for_each(|master| paste(master, "CONFIG SET min-replicas-to-write 0"));
-    operator.follow_all(place.servers(), &["CONFIG SET min-replicas", "give --wait-replicas"]);
+    operator.follow_all(place.servers(), &["CONFIG SET min-replicas", "pass --wait-replicas"]);
     operator.jobs_survive(|| fail_over(place.servers_mut(), &[3]));
 }
 

@@ -71,7 +71,7 @@ fn doctor_does_not_advise_wait_replicas_without_wait() {
     let _replica = Server::with(&[&format!("replicaof 127.0.0.1 {}", master.port())]);
     kit::until("the replica is online", || master.query::<String>(&["INFO"]).contains("state=online"));
     let text = kit::rlock(["doctor", "--url", &master.url()]).done().code(1).stdout;
-    assert!(text.contains("the server has no WAIT") && !text.contains("give --wait-replicas"), "{text}");
+    assert!(text.contains("the server has no WAIT") && !text.contains("pass --wait-replicas"), "{text}");
 }
 
 #[test]

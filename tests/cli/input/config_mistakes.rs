@@ -72,7 +72,7 @@ fn doctor_names_a_table_that_the_store_cannot_provide() {
     let quorum = "--url unix:///proc/a --url unix:///proc/b --url unix:///proc/c --store-timeout 0.1";
     rlock(&fixture, &format!("run {quorum} -k job true")).code(78);
     let doctor = rlock(&fixture, &format!("doctor {quorum}"));
-    assert!((doctor.stdout + &doctor.stderr).contains("cannot provide the settings in the table of `job`"));
+    assert!((doctor.stdout + &doctor.stderr).contains("cannot provide the settings in the section of `job`"));
 }
 
 #[test]

@@ -51,7 +51,7 @@ fn an_empty_shell_line_is_a_failure_that_status_shows() {
         let fixture = declared("['true']");
         rlock(&fixture, line).assert_only_message(64, "the line of -c is empty");
         let status = rlock(&fixture, "status").code(1).stdout;
-        assert!(status.contains("failing") && status.contains("its line of -c is empty"), "{status}");
+        assert!(status.contains("failing") && status.contains("its shell command is empty"), "{status}");
     }
 }
 

@@ -17,21 +17,39 @@ fn a_name_with_a_mistake_is_refused_and_logged() {
     let placeholders = ["$(TAG)", "${TAG}", "$TAG", "v$TAG", "v-{{ .Values.tag }}", "${{ github.sha }}", "v-`date`"];
     let others = [("job:rotate:", "ends in `:`"), ("k ", "ends in a blank"), (" k", "begins with a blank")];
     for (text, words) in placeholders.map(|text| (text, "unexpanded placeholder")).into_iter().chain(others) {
-        for options in [["-q", "-k"], ["-kjob", "--once"], ["-kjob", "--name"]] {
+        for (options, kind) in [(["-q", "-k"], "key"), (["-kjob", "--once"], "ID"), (["-kjob", "--name"], "name")] {
             let fixture = Fixture::new();
             let done = fixture.rlock([&["run", "--skip"], &options[..], &[text, "echo"]].concat()).done();
-            assert_refused(&fixture, &done, words, "unexpanded or empty variable");
+            assert_refused(&fixture, &done, words, words);
+            let history = typed(&fixture, "history").code(0).stdout;
+            assert!(history.contains(&format!("not run (the {kind} `{text}` ")), "{history}");
         }
     }
     let fixture = Fixture::new();
-    assert_refused(&fixture, &typed(&fixture, "run -k job --once= echo"), "is empty", "empty variable");
+    assert_refused(&fixture, &typed(&fixture, "run -k job --once= echo"), "is empty", "(--once is empty");
+}
+
+#[test]
+fn the_log_has_the_mistake_without_its_advice_and_the_metrics_quote_neither() {
+    let fixture = Fixture::new();
+    fixture.run("job", &["--once", "a; $TAG", "echo"]).done().code(64);
+    let mistake = "the ID `a; $TAG` has an unexpanded placeholder";
+    assert_eq!(typed(&fixture, "history --json").json()[0]["reason"], mistake);
+    assert!(typed(&fixture, "inspect job").code(1).stdout.contains(&format!(" ({mistake})\n")));
+    let metrics = typed(&fixture, "metrics").code(0).stdout;
+    assert!(metrics.contains("rlock_problem{") && !metrics.contains("TAG"), "{metrics}");
 }
 
 #[test]
 fn hold_and_acquire_refuse_such_a_key_too() {
     for line in ["\"$R\" hold -k job: 9 9> lock", "\"$R\" acquire -k job: --ttl 1m"] {
         let fixture = Fixture::new();
-        assert_refused(&fixture, &fixture.through("sh", &["-c", line]).done(), "ends in `:`", "empty variable");
+        assert_refused(
+            &fixture,
+            &fixture.through("sh", &["-c", line]).done(),
+            "ends in `:`",
+            "(the key `job:` ends in `:`",
+        );
         assert!(!fixture.is_held("job:"));
     }
 }
@@ -74,7 +92,7 @@ fn a_key_in_quotes_or_with_an_invisible_character_is_refused_until_it_is_retired
     let keys = quoted.map(|key| (key, "literal quotes")).into_iter().chain(invisible.map(|key| (key, "invisible")));
     for (key, words) in keys {
         let fixture = Fixture::new();
-        assert_refused(&fixture, &fixture.run(key, &["--skip", "echo"]).done(), words, "stray character");
+        assert_refused(&fixture, &fixture.run(key, &["--skip", "echo"]).done(), words, words);
         fixture.rlock(["acquire", "--ttl=1m", "-k", key]).done().assert_only_message(64, words);
         assert!(typed(&fixture, "doctor").code(1).stdout.contains(words));
         for (subcommand, code) in [("inspect", 1), ("history", 0), ("retire", 0)] {

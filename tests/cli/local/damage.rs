@@ -276,6 +276,10 @@ fn damaged_records_of_once_and_builds_stop_only_their_runs_and_doctor_names_them
         fs::write(&path, "junk").unwrap();
         fixture.run("job", &["true"]).done().is(0, "");
         fixture.run("job", &[option, "echo"]).done().assert_only_message(78, &format!("rm {}", kit::quoted(&path)));
+        if file == "once/job" {
+            let failure = fixture.rlock(["history", "--failed", "job"]).done().code(0).stdout;
+            assert!(failure.contains("the records of --once are damaged") && !failure.contains("rm "), "{failure}");
+        }
         assert!(fixture.rlock(["doctor"]).done().code(1).stdout.contains(file));
         fs::remove_file(path).unwrap();
         fixture.run("job", &[option, "echo"]).done().is(0, "\n");

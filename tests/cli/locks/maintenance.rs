@@ -109,8 +109,8 @@ fn a_reader_that_times_out_behind_a_queued_freeze_has_not_failed() {
 fn bad_requests_freeze_nothing() {
     let fixture = with_jobs();
     kit::needs!(is_detached_for_hours(&fixture));
-    typed(&fixture, "freeze job:* jbo:* --for=1h").assert_only_message(1, "no job that matches `jbo:*`");
-    typed(&fixture, "unfreeze jbo:*").assert_only_message(1, "no job that matches `jbo:*`");
+    typed(&fixture, "freeze job:* jbo:* --for=1h").assert_only_message(1, "no job matches `jbo:*`");
+    typed(&fixture, "unfreeze jbo:*").assert_only_message(1, "no job matches `jbo:*`");
     typed(&fixture, "freeze job:*").assert_only_message(64, "--for");
     typed(&fixture, "freeze --for=1h").assert_only_message(64, "PATTERN");
     typed(&fixture, "freeze job:* --for=31d").assert_only_message(78, "shorter --for");
@@ -122,7 +122,7 @@ fn bad_requests_freeze_nothing() {
     fixture.through("sh", &["-c", script]).done().assert_only_message(64, "could never end");
     fixture.freed("job:b");
     assert_eq!(fixture.keys(), [""; 0]);
-    typed(&fixture, "freeze job:new --for=1h").assert_message(0, &["has no run on record"]);
+    typed(&fixture, "freeze job:new --for=1h").assert_message(0, &["has no recorded run"]);
     assert!(is_frozen(&fixture, "job:new"));
 }
 

@@ -26,9 +26,9 @@ fn assert_reader_can_rehearse<P: TestStore>(fixture: &Fixture<P>, writer: &str, 
     let late = format!("--once-per={} {} * * *", wall_ms() / 60_000 % 60, (wall_ms() / 3_600_000 + 12) % 24);
     for (options, verdict) in [
         (&["-n"][..], "would start: the key is free"),
-        (&["--once=done"], "would skip: `done` was done on "),
-        (&["--once=failed"], "would start: the key is free, and this is attempt 2 at `failed`"),
-        (&["--once=failed", "--attempts=1"], "would give up (exit code 75): `failed` has used up its only attempt"),
+        (&["--once=done"], "would skip: ID `done` was done on "),
+        (&["--once=failed"], "would start: the key is free, and this is attempt 2 at ID `failed`"),
+        (&["--once=failed", "--attempts=1"], "would give up (exit code 75): ID `failed` has used up its only attempt"),
         (&[&late], "would skip: the schedule is new"),
     ] {
         let dry = |url| fixture.run("good", &[options, &["--dry-run", "true"]].concat()).env("RLOCK_URL", url).done();

@@ -26,7 +26,7 @@ fn a_wrong_command_line_is_64_and_one_line() {
     rlock(&["run", "-k", "a", "-F", "x"], &[]).assert_only_message(64, "-F is a flock option: omit it");
     rlock(&["inspect"], &[]).assert_only_message(64, "try: rlock inspect --help");
     rlock(&["run", "-k", "a", "--tll", "3s", "x"], &[])
-        .assert_only_message(64, "a similar argument exists: '--ttl'; try: rlock run --help");
+        .assert_only_message(64, "a similar option exists: '--ttl'; try: rlock run --help");
     rlock(&["run", "-k", "a", "--ttl", "0", "x"], &[]).assert_only_message(64, "give a duration from 2s to 24h");
     rlock(&["run", "-k", "a", "--permits=0", "x"], &[]).assert_only_message(64, "not a number of holders");
     rlock(&["run", "-k", "a", "-n", "-w", "3", "x"], &[]).assert_only_message(64, "cannot be used with");
@@ -45,7 +45,7 @@ fn without_arguments_the_short_help_is_shown_as_an_error() {
 #[test]
 fn an_empty_variable_is_78_whichever_it_is() {
     for (name, way_out) in
-        [("RLOCK_URL", "give a URL, as in redis://db1, or unset it"), ("RLOCK_CONFIG", "give a file, or unset it")]
+        [("RLOCK_URL", "give a URL, as in redis://db1, or unset it"), ("RLOCK_CONFIG", "name a file, or unset it")]
     {
         for args in [&["list"][..], &["run", "-k", "k", "--", "true"]] {
             let ended = rlock(args, &[(name, "")]);
@@ -141,7 +141,9 @@ fn a_refused_login_is_77() {
     refused.assert_only_message(77, "");
     assert!(!refused.stderr.contains("wrong-one"), "{refused:?}");
     std::fs::write(&file, "hunter2\n").unwrap();
-    server.rlock(&args).is(1, &format!("k\n  store   {}\n  free\n", server.url()));
+    server
+        .rlock(&args)
+        .is(1, &format!("k\n  store   {}\n  free\n  note    the log has no run of this key\n", server.url()));
 }
 
 #[test]

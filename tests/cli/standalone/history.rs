@@ -205,6 +205,8 @@ fn stats_skips_the_logs_that_its_user_may_not_read() {
     assert_eq!(fixture.rlock(["stats", "--json"]).done().code(0).json().len(), 1);
     fixture.redis::<()>(&["ACL", "SETUSER", "default", "-xrevrange"]);
     fixture.rlock(["stats"]).done().assert_only_message(77, "+xrevrange");
+    let shown = fixture.rlock(["inspect", "job:other"]).done().code(1).stdout;
+    assert!(shown.contains("\n  free\n") && !shown.contains("no run"), "{shown}");
 }
 
 #[test]

@@ -284,7 +284,7 @@ fn a_dead_hosts_lock_is_explained() {
     assert!(!stderr.contains("renewing"), "{stderr}");
 
     let text = output(&fixture, "inspect job");
-    let told = "told to stop 3 … s ago\n … note    the key will be free in 9m … is down, use --now; … \n  clear   ";
+    let told = "; revoked 3 … s ago\n … note    the key will be free in 9m … is down, use --now; … \n  clear   ";
     assert!(has_in_order(&text, told) && text.matches("--now").count() == 1, "{text}");
 
     let _waiter = fixture.waiter("job", 1, &["true"]);
@@ -316,7 +316,7 @@ fn a_loss_of_data_is_named_among_the_causes() {
     let doctor = output(&fixture, "doctor");
     assert!(has_in_order(&doctor, "\n  up for  … s\n"), "{doctor}");
     redis(&fixture, "FLUSHALL");
-    fixture.rlock(["status"]).done().assert_message(1, &["no job is on record", "lost its data"]);
+    fixture.rlock(["status"]).done().assert_message(1, &["no jobs in ", "lost its data"]);
 }
 
 #[test]

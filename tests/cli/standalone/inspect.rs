@@ -37,7 +37,9 @@ fn inspect_is_1_when_one_is_free_and_json_is_one_object_a_line() {
     let server = Server::start();
     server.acquire("a", 1, 60_000, DB1);
     server.acquire("a", 2, 60_000, DB2);
-    server.rlock(&["inspect", "b"]).is(1, &format!("b\n  store   {}\n  free\n", server.url()));
+    server
+        .rlock(&["inspect", "b"])
+        .is(1, &format!("b\n  store   {}\n  free\n  note    the log has no run of this key\n", server.url()));
     let shown = server.rlock(&["inspect", "--json", "a", "b"]);
     assert_eq!(shown.status.code(), Some(1));
     let [a, b] = &shown.json()[..] else { panic!("{shown:?}") };

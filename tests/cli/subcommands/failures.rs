@@ -32,8 +32,7 @@ fn a_run_whose_rlock_got_term_was_told_to_stop_but_not_one_whose_command_got_it(
         run.done();
     }
     fixture.run("own", &["-c", "kill $$"]).done();
-    for (key, cause) in [("dies", "told to stop on "), ("exits", "told to stop on "), ("own", "killed by SIGTERM on ")]
-    {
+    for (key, cause) in [("dies", "interrupted on "), ("exits", "interrupted on "), ("own", "killed by SIGTERM on ")] {
         for subcommand in ["status", "inspect"] {
             let shown = fixture.rlock([subcommand, key]).done().code(1).stdout;
             assert!(shown.contains(cause), "{shown}");
@@ -232,11 +231,12 @@ fn a_force_release_is_told_with_who_and_why() {
     let holder = fixture.holder_until_go(&[]);
     fixture.rlock(["force-release", "-y", "--label=on call", "--reason=hangs on NFS", "job"]).done().code(0);
     holder.done().code(79);
-    assert_told(&fixture, &["force-released on ", " by ", "(on call): hangs on NFS"]);
+    assert_told(&fixture, &["force-released on ", " by ", "(on call, rlock pid ", "): hangs on NFS"]);
     // Skips push the entry out of what `status` reads.
     let _holder = fixture.holder_until_go(&[]);
     script(&fixture, r#"for tick in $(seq 41); do "$R" run -k job --skip true; done"#);
-    assert!(fixture.rlock(["status"]).done().code(1).stdout.contains("(on call): hangs on NFS"));
+    let status = fixture.rlock(["status"]).done().code(1).stdout;
+    assert!(status.contains("(on call, rlock pid ") && status.contains("): hangs on NFS"), "{status}");
 }
 
 #[test]

@@ -164,3 +164,15 @@ fn the_trace_and_inspect_name_the_zone_of_each_host() {
 }
 
 kit::core_tests![inspect_list_and_ttl_show_a_held_key];
+
+#[test]
+fn a_free_key_is_said_to_have_no_run_only_if_the_log_shows_that() {
+    let fixture = Fixture::new();
+    let has_note = |args: &[&str]| {
+        let shown = fixture.rlock([&["inspect"], args].concat()).done().code(1).stdout;
+        shown.contains("\n  note    the log has no run of this key\n")
+    };
+    fixture.run("job:backup", &["true"]).done().code(0);
+    assert!(has_note(&["job:bakup"]));
+    assert!(!has_note(&["job:backup"]) && !has_note(&["job:bakup", "--log-entries", "0"]));
+}

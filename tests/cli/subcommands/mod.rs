@@ -5,6 +5,7 @@ mod agreement;
 mod cancelled_jobs;
 mod ci_pipelines;
 mod claims;
+mod command_pid;
 mod explained_alarms;
 mod failures;
 mod follow_action;

@@ -152,11 +152,11 @@ fn check_sees_the_last_success_beyond_both_bounds_of_the_log() {
         assert!(done.stdout.lines().next().unwrap().contains(part) && done.stderr.is_empty(), "{done:?}");
     };
     let whose = fixture.inspect("job").whose.map(|whose| format!(" in {whose}")).unwrap_or_default();
-    check("--max-age=1h", 1, &format!("RLOCK WARNING - job: no success on record; free{whose} | held=0s waiters=0"));
+    check("--max-age=1h", 1, &format!("RLOCK WARNING - job: no success in the log; free{whose} | held=0s waiters=0"));
     check("x* --max-held=1h", 64, "RLOCK UNKNOWN - x*: `x*` is a key here, not a pattern");
     rlock(&fixture, "run -k x* true").assert_only_message(0, "`x*` is locked as one key");
     rlock(&fixture, "check x* --max-held=1h").code(0);
-    check("--max-held=1h", 1, "RLOCK WARNING - job: missing: no run on record");
+    check("--max-held=1h", 1, "RLOCK WARNING - job: missing: no run in the log");
     rlock(&fixture, "run -k job --log-max-age=100ms true").is(0, "");
     until("the entries have expired", || rlock(&fixture, "history job").stderr.contains("last success"));
     check("--max-age=32d", 0, "RLOCK OK - job: last success");
@@ -329,3 +329,13 @@ fn a_second_release_from_another_host_is_0_when_only_the_log_remembers_the_first
 }
 
 kit::core_tests![history_selects_entries_and_shows_local_times];
+
+#[test]
+fn the_table_of_history_says_skipped_where_its_json_says_finished() {
+    let fixture = Fixture::new();
+    let _holder = fixture.holder("job", &["--", "sleep", "100"]);
+    fixture.run("job", &["--skip", "true"]).done().code(0);
+    let table = fixture.rlock(["history", "job"]).done().code(0).stdout;
+    assert!(table.contains("  job  skipped  ") && !table.contains("finished"), "{table}");
+    assert_eq!(fixture.rlock(["history", "--json", "-n1", "job"]).done().json()[0]["event"], "finished");
+}

@@ -140,7 +140,7 @@ fn the_exact_name_of_a_key_in_the_config_file_means_only_that_key() {
     let fixture = Fixture::new();
     fixture.secret("config", "[keys.'job\\[1]']\nttl = '1m'\n");
     run_on(&fixture, &["job1"], "false");
-    says(&fixture, "retire --config config 'job[1]'", 1, &["`job[1]` is not retired: no run is on record"]);
+    says(&fixture, "retire --config config 'job[1]'", 1, &["`job[1]` is not retired: the log has no run of it"]);
     assert_eq!(states(&fixture), "job1=failing");
 }
 

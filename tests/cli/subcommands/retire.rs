@@ -147,3 +147,18 @@ kit::core_tests![
     each_piece_of_advice_ends_one_problem_and_an_import_brings_none_back,
     a_dismissal_moves_the_deadline_and_outlasts_an_import
 ];
+
+#[test]
+fn a_retired_job_is_not_taken_for_lost_data() {
+    let fixture = Fixture::new();
+    rlock(&fixture, "run -k job false").code(1);
+    rlock(&fixture, "retire job").code(0);
+    let all = format!("every job in {} is retired", fixture.name());
+    rlock(&fixture, "status").assert_only_message(1, &all);
+    assert_eq!(rlock(&fixture, "check").code(1).stdout, format!("RLOCK WARNING - *: {all}\n"));
+    for line in ["status 'j*'", "freeze 'j*' --for 1m"] {
+        rlock(&fixture, line).assert_only_message(1, "every job that matches `j*` is retired");
+    }
+    let rows = rlock(&fixture, "status --json job other").code(1).json();
+    assert_eq!([&rows[0]["detail"], &rows[1]["detail"]], ["the job is retired", "no such job is in the log"]);
+}

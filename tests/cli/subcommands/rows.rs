@@ -130,7 +130,7 @@ fn the_config_file_names_a_job_that_has_never_run() {
     let fixture = Fixture::new();
     fixture.write("config", "[keys.job]\nname = 'dump'\nexpect = '1d'");
     let table = rlock(&fixture, "status --config config").code(1).stdout;
-    assert_eq!(rows(&table), [["job", "missing", "never", "-", "dump: in the config file, but no run on record"]]);
+    assert_eq!(rows(&table), [["job", "missing", "never", "-", "dump: in the config file, but the log has no run"]]);
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn check_judges_a_failing_job_by_its_own_success() {
         let line = rlock(&fixture, &format!("check {options}")).code(code).stdout;
         assert!(line.contains(part), "{line}");
     };
-    says("job --max-age 25h", 1, "job: dump: no success on record; last failure ");
+    says("job --max-age 25h", 1, "job: dump: no success in the log; last failure ");
     says("--max-age 25h", 1, " ago: dump: exit 1 on ");
     says("job", 1, "; migrate: last success ");
     rlock(&fixture, "run -k a false").is(1, "");
@@ -158,8 +158,8 @@ fn check_judges_a_failing_job_by_its_own_success() {
         says(&format!("{keys}--name dump"), 1, "job: failing: dump: exit 1 on ");
         says(&format!("{keys}--name migrate"), 0, "job: ok: migrate; last success ");
         says(&format!("{keys}--name migrate --max-age 25h"), 0, "job: migrate: last success ");
-        says(&format!("{keys}--name dump --max-age 25h"), 1, "job: dump: no success on record");
-        says(&format!("{keys}--name dunp"), 1, "no job named `dunp` is on record");
+        says(&format!("{keys}--name dump --max-age 25h"), 1, "job: dump: no success in the log");
+        says(&format!("{keys}--name dunp"), 1, "no job named `dunp` is in the log");
         rlock(&fixture, &format!("check {keys}--name dunp --max-age 25h")).code(1);
     }
     rlock(&fixture, "check job --name=").assert_only_message(64, "--name is empty");

@@ -142,7 +142,7 @@ fn hosted_failovers_are_allowed_for() {
     let advice = |ttl| fixture.rlock(["doctor", "--accept=fsync,ttl", ttl]).done().code(0).stdout;
     assert!(!advice("--ttl=30s").contains("RDS"));
     fixture.store.sql("CREATE ROLE rdsadmin");
-    assert!(advice("--ttl=30s").contains("give --ttl 200s") && !advice("--ttl=200s").contains("RDS"));
+    assert!(advice("--ttl=30s").contains("pass --ttl 200s") && !advice("--ttl=200s").contains("RDS"));
 
     // Aurora has this function, and keeps unlogged tables.
     fixture.store.sql("CREATE FUNCTION pg_catalog.aurora_version() RETURNS text RETURN '15'");

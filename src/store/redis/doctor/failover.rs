@@ -53,7 +53,7 @@ fn slow_failover(server: &Survey, setting: &str, request: &DoctorRequest) -> Opt
     let what = format!("a failover takes about {takes}, and a ttl of {ttl} survives an outage of {survived}");
     let why = "when a master fails, commands may be stopped (79); a repeated election can outlast the advised ttl too";
     let fix = match request.ttl_surviving(takes_ms.saturating_mul(HEADROOM)) {
-        Some(ttl) => format!("give --ttl {ttl}s and --store-timeout {ttl}s or more; or lower {setting}"),
+        Some(ttl) => format!("pass --ttl {ttl}s and --store-timeout {ttl}s or more; or lower {setting}"),
         None => format!("lower {setting}"),
     };
     (takes_ms > survived_ms).then(|| Finding::note("failover_time", what, why, fix).on(&server.name))
@@ -135,7 +135,7 @@ mod tests {
                 .map(|finding| finding.fix)
         };
         for (detection_ms, ttl) in [(1000, 20), (15_000, 70), (30_000, 110)] {
-            let advice = format!("give --ttl {ttl}s and --store-timeout {ttl}s or more; or lower limit");
+            let advice = format!("pass --ttl {ttl}s and --store-timeout {ttl}s or more; or lower limit");
             assert_eq!(fix(detection_ms, 2), Some(advice));
             assert_eq!(fix(detection_ms, ttl), None);
         }

@@ -227,7 +227,7 @@ impl Survey {
         let what =
             format!("the server seems hosted, and a ttl of {} survives an outage of {}", short(ttl), short(survived));
         let why = "a provider's maintenance or repair can take 30s, and then commands are stopped (79)";
-        let finding = Finding::note("maintenance", what, why, "give --ttl 2m and --store-timeout 1m");
+        let finding = Finding::note("maintenance", what, why, "pass --ttl 2m and --store-timeout 1m");
         (self.is_hosted() && sit_out.is_none() && survived < LONGEST_MAINTENANCE).then_some(finding)
     }
 

@@ -140,7 +140,7 @@ impl Survey {
         let awaited = u64::from(usage.replicas);
         let what = format!("--wait-replicas is {awaited}, but the number of replicas is {have}");
         let why = why!(self.coverage(usage), "a failover to a replica that lags forgets the latest grants");
-        let fewer = format!("give --wait-replicas {}", have.saturating_sub(1));
+        let fewer = format!("pass --wait-replicas {}", have.saturating_sub(1));
         Some(if have == 0 && (awaited == 0 || usage.request.sit_out.is_some()) {
             return None;
         } else if usage.request.sit_out.is_some() {
@@ -163,8 +163,8 @@ impl Survey {
         } else if awaited == 0 {
             let fix = match have {
                 _ if self.lacks_wait => "use fencing tokens, since the server has no WAIT for --wait-replicas",
-                1 => "add a second replica, and only then give --wait-replicas 1",
-                _ => "give --wait-replicas 1, provided that every master has two replicas",
+                1 => "add a second replica, and only then pass --wait-replicas 1",
+                _ => "pass --wait-replicas 1, provided that every master has two replicas",
             };
             self.loss(usage, Finding::problem("replication", what, why, fix))
         } else if self.coverage(usage) == Coverage::Leases {
@@ -253,5 +253,5 @@ fn no_uptime(obstacle: CommandObstacle, usage: &Usage<'_>) -> Finding {
 /// The advice that makes a grace outlast every lease. New runs wait for it, within their `--store-timeout`.
 fn longer_grace(ttl: Duration) -> String {
     let grace = ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0);
-    format!("give --recovery-grace {grace}s and --store-timeout {}s on every host", grace * 2 + SPARE_SECONDS)
+    format!("pass --recovery-grace {grace}s and --store-timeout {}s on every host", grace * 2 + SPARE_SECONDS)
 }

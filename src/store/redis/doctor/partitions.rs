@@ -19,8 +19,8 @@ impl Survey {
         let fix = match have {
             _ if usage.routing.is_some() => "omit --wait-replicas 0",
             _ if self.lacks_wait => "use a URL with +sentinel or +cluster, or fencing tokens",
-            1 => "add a second replica, and only then give --wait-replicas 1; or use a URL with +sentinel or +cluster",
-            _ => "give --wait-replicas 1; or use a URL with +sentinel or +cluster",
+            1 => "add a second replica, and only then pass --wait-replicas 1; or use a URL with +sentinel or +cluster",
+            _ => "pass --wait-replicas 1; or use a URL with +sentinel or +cluster",
         };
         Some(Finding::problem("min_replicas", what, why, fix))
     }

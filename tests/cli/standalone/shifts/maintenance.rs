@@ -53,7 +53,7 @@ fn a_maintenance_window_raises_no_alarm<P: Shifted>() {
     site.stays_silent(1680, 1760);
     let thawed = site.at("29:10").sh("rlock unfreeze --all 'job:*'").code(0);
     let said = thawed.stdout + &thawed.stderr;
-    let owed: Vec<_> = said.lines().filter(|line| line.contains("still owed")).collect();
+    let owed: Vec<_> = said.lines().filter(|line| line.contains("was missed")).collect();
     assert!(owed.len() == 2 && owed[0].contains("job:backup") && owed[1].contains("job:prune"), "{said}");
 
     site.stays_silent(1760, 1800);

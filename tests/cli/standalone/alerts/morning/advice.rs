@@ -177,6 +177,6 @@ fn a_slip_in_a_command_gets_its_own_cause() {
     let site = Site::new(None);
     site.at("03-03 02:30").fail("");
     site.enter("rlock retire --host web2 'jo*'").assert_message(1, &["no matching key has a failure on `web2`"]);
-    site.enter("rlock status jo").assert_message(1, &["must match the whole key"]);
-    site.enter("rlock run job:x echo hi").assert_message(64, &["as in `rlock run -k KEY -- COMMAND`"]);
+    site.enter("rlock status jo").assert_message(1, &["no job matches `jo` in ", "to see all jobs, run: rlock status"]);
+    site.enter("rlock run job:x echo hi").assert_message(64, &["as in: rlock run -k KEY -- COMMAND"]);
 }

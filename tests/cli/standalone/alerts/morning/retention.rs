@@ -35,7 +35,7 @@ fn idle(site: &Site, days: u32) {
 
 #[track_caller]
 fn assert_forgotten(site: &Site) {
-    has(&site.enter("rlock status").stderr, "no job is on record");
+    has(&site.enter("rlock status").stderr, "no jobs in ");
 }
 
 fn a_failure_lasts_400_days_although_another_job_has_succeeded(new: fn() -> Site) {
