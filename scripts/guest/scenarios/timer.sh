@@ -1,9 +1,16 @@
 # shellcheck shell=bash
 # The example timer catches up at boot, and the store comes up only after rlock has given up on it.
 
+# The example waits ten minutes.
+retry_after() {
+    mkdir -p "$UNITS/backup.service.d"
+    printf '[Unit]\nStartLimitIntervalSec=0\n[Service]\nRestartSec=%s\n' "$1" >"$UNITS/backup.service.d/haste.conf"
+}
+
 boot_1() {
     use_redis
     install_examples backup.service backup.timer
+    retry_after 30s
     program backup <<<'echo ran >>/srv/work/backups'
     systemctl --quiet enable backup.timer
     systemctl --quiet disable redis-server
@@ -25,10 +32,10 @@ boot_2() {
     hash -r
     redis-cli flushall >/dev/null
     program backup <<<'echo ran >>/srv/work/failures; exit 1'
-    mkdir "$UNITS/backup.service.d"
-    printf '[Unit]\nStartLimitIntervalSec=0\n[Service]\nRestartSec=1\n' >"$UNITS/backup.service.d/haste.conf"
+    retry_after 1s
     systemctl daemon-reload
     systemctl start --no-block backup
-    within 120 "a backup that always fails is given up" shows backup ActiveState failed
-    prints '^5 ' "it has started five times, with rlock in /usr/local/bin" wc -l /srv/work/failures
+    within 120 "a backup that fails is retried, with rlock in /usr/local/bin" grep -qz 'ran.ran.ran' /srv/work/failures
+    echo 'url = ' >/etc/rlock/config.toml
+    within 60 "a mistake in the config file is not retried" shows backup ActiveState failed
 }
