@@ -4,6 +4,9 @@ use std::fmt;
 
 use serde::{Serialize, Serializer};
 
+/// How a message begins that says why the command has not started.
+pub(crate) const NOT_RUN: &str = "not run: ";
+
 /// rlock's own exit codes, which follow `sysexits.h`, `timeout` and `env`. A command's exit code passes through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "`TABLE` describes each code, for users too")]

@@ -94,7 +94,7 @@ impl Url {
         let is_scheme = |name: &str| name.trim_start().chars().all(|c| c.is_ascii_alphabetic() || c == '+');
         if text.split([',', ';']).skip(1).filter_map(|part| part.split_once("://")).any(|(name, _)| is_scheme(name)) {
             return Err(
-                "has a scheme after a `,` or `;`; put blanks between the URLs of a quorum, and write the hosts \
+                "has a scheme after a `,` or `;`; put spaces between the URLs of a quorum, and write the hosts \
                         of one store as SCHEME://host1,host2"
                     .into(),
             );
@@ -254,7 +254,7 @@ mod tests {
         for first in ["redis://a,", "redis://a, ", "unix:///a,", "local:/a;"] {
             for scheme in ["redis", "REDIS"] {
                 let message = Url::parse(&format!("{first}{scheme}://:hunter2@b")).unwrap_err();
-                assert!(message.contains("put blanks") && !message.contains("hunter2"), "{message}");
+                assert!(message.contains("put spaces") && !message.contains("hunter2"), "{message}");
             }
         }
         assert!(Url::parse("redis://:a,b@a unix:///b,c redis://c").is_ok());

@@ -211,6 +211,11 @@ pub fn instant(ms: u64) -> String {
     humantime::format_rfc3339_millis(at).to_string()
 }
 
+/// Like [`instant`], for messages: without milliseconds.
+pub(crate) fn instant_in_seconds(ms: u64) -> String {
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms.min(LAST_INSTANT_MS))).to_string()
+}
+
 /// Decodes the path of a URL. The error completes the sentence "the URL …".
 pub fn decode_path(text: &str) -> Result<std::path::PathBuf, String> {
     let path = decode(text).ok_or("has a path with a bad percent-encoding")?;

@@ -46,7 +46,7 @@ pub(super) fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
 
     let denied = unsearched.map(|directory| format!(", and this user may not search {directory}")).unwrap_or_default();
     let what = if !has_directory {
-        format!("was not found in PATH={}{denied}; give its full path or set PATH", shortened(path))
+        format!("was not found in PATH={}{denied}; use its full path or set PATH", shortened(path))
     } else if denied.is_empty() {
         "does not exist; check the path of the command".into()
     } else {
@@ -96,13 +96,13 @@ fn explain_missing(name: &OsStr, what: &str) -> String {
     if let Some((variable, _)) = text.split_once('=')
         && is_assignment(&text)
     {
-        let advice = "write `env` before it, or give the whole line to -c";
+        let advice = "write `env` before it, or pass the whole command to -c";
         format!("`{variable}=…` sets a variable, and is not a program; {advice}")
     } else if is_exported_function(&text) {
         format!("`{shown}` is a shell function, and not a program; run it with --shell bash -c '{shown} …'")
     } else if needs_shell(&text) {
         let shell = if ["source", "[[", "function", "select"].contains(&&*text) { "--shell bash " } else { "" };
-        format!("`{shown}` works only in a shell; give the whole line, with any && in it, as {shell}-c 'LINE'")
+        format!("`{shown}` works only in a shell; pass the whole command, with any && in it, as {shell}-c 'COMMAND'")
     } else if let Some(oddity) = lookalike(&text) {
         format!("`{shown}` {what}; the name {oddity}")
     } else if text.contains(' ') {

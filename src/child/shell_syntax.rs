@@ -25,7 +25,7 @@ pub(crate) fn check(line: &OsStr) -> Result<(), Error> {
     };
     let effect = if syntax == "&>" { "starts the command in the background" } else { "does not exist" };
     Err(ExitKind::Usage.error(format!(
-        "-c runs {SHELL} ({shell}), where `{syntax}` {effect}; not run; add --shell bash, or --shell sh if that is meant"
+        "not run: -c runs {SHELL} ({shell}), where `{syntax}` {effect}; add --shell bash, or --shell sh if that is meant"
     )))
 }
 

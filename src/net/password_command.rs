@@ -26,7 +26,7 @@ const SEPARATOR: u8 = 0o36;
 /// separators.
 const LONGEST_EXIT_CODE: usize = 5;
 const SUBJECT: &str = "the password command";
-const BY_HAND: &str = "run it by hand to see why";
+const BY_HAND: &str = "run it manually to see why";
 
 /// A shell line that prints a password.
 #[derive(Clone, PartialEq, Eq)]

@@ -191,7 +191,7 @@ fn system_roots() -> Result<Arc<RootCertStore>, LoadError> {
         }
         *roots = root_store(found.certs);
     }
-    let none = "this host has no root certificates; install ca-certificates, or give --tls-ca";
+    let none = "this host has no root certificates; install ca-certificates, or pass --tls-ca";
     roots.clone().ok_or_else(|| LoadError::Unusable(none.into()))
 }
 

@@ -1,5 +1,8 @@
 //! Every line that rlock prints on stderr, with its level. The text follows the prefix `rlock: `.
 //!
+//! A message begins with its verdict, such as `not run: `, and has the way out if the reader needs one. What the reader
+//! can do without is its [hint](Notice::hint).
+//!
 //! The lines of one subject are worded in a file of that name, such as `notice/busy.rs`.
 
 pub(super) mod busy;
@@ -15,7 +18,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fmt, io};
 
-pub use self::busy::BusyIn;
+pub use self::busy::{BusyIn, QueuePlace};
 use self::claim::{ClaimNotice, Deadlock};
 use self::force_release::ForceReleaseNotice;
 use self::once::OnceNotice;
@@ -24,8 +27,9 @@ use super::phrases::{inspect_hint, ticked};
 use crate::child::Survivor;
 use crate::claim::Owner;
 use crate::clock::ms;
+use crate::exit::NOT_RUN;
 use crate::report::local_time::{local_time, local_zone};
-use crate::store::StoreErrorKind::{Indeterminate, NotReplicated};
+use crate::store::StoreErrorKind::Indeterminate;
 use crate::store::{KeyStatus, StoreError};
 use crate::text::short;
 use crate::{suggestion, timing};
@@ -73,11 +77,10 @@ pub enum Notice<'a> {
     Queued {
         key: &'a str,
         held: &'a KeyStatus,
-        position: usize,
-        waited: Duration,
+        place: QueuePlace,
         is_live: bool,
     },
-    /// The run waits for its turn among the runs that have adopted one claim.
+    /// The run waits for its turn among the runs that share one claim.
     TurnAwaited {
         key: &'a str,
         held: &'a KeyStatus,
@@ -103,6 +106,8 @@ pub enum Notice<'a> {
         advice: Option<&'a str>,
     },
     StoreFailed(&'a StoreError),
+    /// This error of the store has kept a run from starting.
+    StoreRefused(&'a StoreError),
     ShortTtl {
         ttl: Duration,
         round_trip: Duration,
@@ -172,11 +177,51 @@ impl Notice<'_> {
             _ => Level::Always,
         }
     }
+
+    /// Advice that a log can do without, such as where to look. A terminal shows it on a second line.
+    pub fn hint(&self) -> Option<String> {
+        match *self {
+            Self::Busy { key, queue, .. } => Some(queue.hint(key)),
+            Self::QueueFull { key, .. } | Self::HeldTooLong { key, .. } => Some(inspect_hint(key)),
+            Self::Queued { place, is_live: false, .. } => place.hint().map(Into::into),
+            Self::StoreTimedOut { advice, .. } => advice.map(Into::into),
+            Self::Run(key, notice) => notice.hint(key),
+            Self::Once(_, notice) => notice.hint().map(Into::into),
+            Self::Claim(key, notice) => notice.points_to_inspect().then(|| inspect_hint(key)),
+            Self::ForceRelease(key, ref notice) => notice.points_to_inspect().then(|| inspect_hint(key)),
+            _ => None,
+        }
+    }
+
+    /// The message with its hint, on one line.
+    pub fn in_full(&self) -> String {
+        self.hint().map_or_else(|| self.to_string(), |hint| format!("{self} ({hint})"))
+    }
+
+    /// Whether the message says why the command has not started.
+    fn is_not_run(&self) -> bool {
+        match *self {
+            Self::Busy { .. }
+            | Self::QueueFull { .. }
+            | Self::HeldTooLong { .. }
+            | Self::Superseded { .. }
+            | Self::SelfDeadlock(..)
+            | Self::StoreTimedOut { .. }
+            | Self::StoreRefused(_)
+            | Self::Claim(_, ClaimNotice::Cycle(_)) => true,
+            Self::Run(_, notice) => notice.is_not_run(),
+            Self::Once(_, notice) => notice.is_not_run(),
+            _ => false,
+        }
+    }
 }
 
 impl fmt::Display for Notice<'_> {
     #[expect(clippy::too_many_lines, reason = "a table with one arm per notice")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_not_run() {
+            f.write_str(NOT_RUN)?;
+        }
         f.write_str(&match *self {
             Self::Error(error) => format!("{error:#}"),
             Self::Panic { place, what } => {
@@ -192,7 +237,7 @@ impl fmt::Display for Notice<'_> {
                     suggestion::command("list --all", &[key])
                 )
             }
-            Self::Run(key, notice) => format!("{}: {}", ticked(key), notice.text(&inspect_hint(key))),
+            Self::Run(key, notice) => format!("{}: {}", ticked(key), notice.text()),
             Self::Once(key, notice) => format!("{}: {}", ticked(key), notice.text()),
             Self::ForceRelease(key, ref notice) => notice.text(key),
             Self::Searching { searched, all: None, found } => format!("searched {searched} keys, found {found}"),
@@ -204,7 +249,7 @@ impl fmt::Display for Notice<'_> {
                 let what = if last.kind == Indeterminate { "no answer" } else { "not done" };
                 format!("{last}; {what} within {}{}", short(within), advised(advice))
             }
-            Self::Queued { key, held, position, waited, is_live } => busy::queued(key, held, position, waited, is_live),
+            Self::Queued { key, held, place, is_live } => busy::queued(key, held, place, is_live),
             Self::TurnAwaited { key, held, waited } => busy::turn_awaited(key, held, waited),
             Self::WaitSuspended(key) => {
                 let key = ticked(key);
@@ -215,7 +260,7 @@ impl fmt::Display for Notice<'_> {
             }
             Self::Busy { key, held, waited, queue } => busy::busy(key, held, waited, queue),
             Self::SelfDeadlock(key, why) => format!("{} {}", ticked(key), why.text()),
-            Self::Claim(key, what) => format!("{}: {}", ticked(key), what.text(&inspect_hint(key))),
+            Self::Claim(key, what) => format!("{}: {}", ticked(key), what.text()),
             Self::StoreSilent { error, tried, left: Duration::ZERO }
             | Self::Retried { error, tried, left: Duration::ZERO, .. } => {
                 format!("{error}; tried for {}", short(tried))
@@ -227,29 +272,26 @@ impl fmt::Display for Notice<'_> {
                 let limit = if is_release { "to release the lock" } else { "(--store-timeout)" };
                 format!("retrying {} more {limit}: {error}; tried for {}", short(left), short(tried))
             }
-            Self::StoreTimedOut { last, after, advice } => {
-                format!("{last}; tried for {}, not run{}", short(after), advised(advice))
-            }
-            Self::StoreFailed(StoreError { kind: NotReplicated, text, .. }) => format!("{text}; not run"),
-            Self::StoreFailed(error) => error.to_string(),
+            Self::StoreTimedOut { last, after, .. } => format!("{last}; tried for {}", short(after)),
+            Self::StoreFailed(error) | Self::StoreRefused(error) => error.to_string(),
             Self::ShortTtl { ttl, round_trip } => {
                 let ttl = short(ttl);
                 let one = short(round_trip);
                 // Round the suggested ttl up, or it could equal the ttl that is too short.
                 let least = short(Duration::from_secs(ms(round_trip.saturating_mul(100)) / 1000 + 1));
-                format!("--ttl {ttl} is short for a store whose answers take {one}; give {least} or more")
+                format!("--ttl {ttl} is short for a store whose answers take {one}; use {least} or more")
             }
             Self::CannotStop(all) => survivors::cannot_stop(all),
             Self::NotForwarded(number, to) => survivors::not_forwarded(number, to),
             Self::FenceLocked(file) => format!("waiting for {file}: another command has it (see: fuser -v {file})"),
             Self::MetricsReplaced(path, other) => format!(
-                "{} had the metrics of {}, which are now gone; give --metrics its directory, for a file per key",
+                "{} had the metrics of {}, which are now gone; pass its directory to --metrics, for a file per key",
                 path.display(),
                 ticked(other)
             ),
             Self::MetricsNotWritten(path, error) => {
                 format!(
-                    "cannot write the metrics to {}: {error}; give a writable directory, or a file in one",
+                    "cannot write the metrics to {}: {error}; use a writable directory, or a file in one",
                     path.display()
                 )
             }
@@ -296,7 +338,7 @@ mod tests {
     #[test]
     fn the_advised_ttl_is_above_one_that_is_barely_too_short() {
         let notice = Notice::ShortTtl { ttl: Duration::from_secs(2), round_trip: Duration::from_micros(20_300) };
-        assert_eq!(notice.to_string(), "--ttl 2s is short for a store whose answers take 20ms; give 3s or more");
+        assert_eq!(notice.to_string(), "--ttl 2s is short for a store whose answers take 20ms; use 3s or more");
     }
 
     #[test]
@@ -308,7 +350,12 @@ mod tests {
         };
         assert_eq!(
             lost(Loss::Late, OnLost::Terminate),
-            "`k`: the lease is lost: not renewed in time (no answer); stopping the command (see: rlock inspect k)"
+            "`k`: the lease is lost: not renewed in time (no answer); stopping the command"
+        );
+        let early = Notice::Run("k", RunNotice::Lost { loss: Loss::Late, error, look: status, on_lost: None });
+        assert_eq!(
+            early.in_full(),
+            "not run: `k`: the lease is lost: not renewed in time (no answer) (see: rlock inspect k)"
         );
         assert!(lost(Loss::Revoked, OnLost::Kill).contains("force-release"));
         assert!(lost(Loss::Gone, OnLost::Warn).contains("no longer has this lock; the command runs on"));

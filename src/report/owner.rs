@@ -80,6 +80,11 @@ impl Owner {
         self.shown_up_to(MOST_SHOWN)
     }
 
+    /// The owner without its pid, for messages whose reader has no use for it.
+    pub(crate) fn without_pid(&self) -> Self {
+        Self { pid: None, ..self.clone() }
+    }
+
     /// Like [`Self::shown`], but without truncating the fields.
     pub(super) fn in_full(&self) -> String {
         self.shown_up_to(usize::MAX)

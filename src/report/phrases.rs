@@ -3,15 +3,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::HolderView;
 use crate::claim::Entry;
 use crate::claim::freeze::FreezeList;
 use crate::claim::{Limit, Owner};
+use crate::clock::ms;
 use crate::job::LogEntry;
 use crate::job::once::job::StoredId;
 use crate::job::schedule::period;
 use crate::store::{Foreign, KeyStatus};
 use crate::suggestion;
-use crate::text::{instant, short, short_ms, shown};
+use crate::text::{instant, instant_in_seconds, short, short_ms, shown};
 
 /// How much of a key or a foreign value is shown, in columns.
 pub(super) const MOST_SHOWN: usize = 120;
@@ -63,27 +65,37 @@ pub(crate) fn inspect_hint(key: &str) -> String {
 
 /// Describes a key's holders, as in `held by backup@db1 (pg_dump, rlock pid 4121) for 12m, lease 21s left`.
 pub(super) fn held_by(held: &KeyStatus) -> String {
-    holders(held, "")
+    holders(held, Detail::Full)
 }
 
-/// Like [`held_by`], for a reader who may take the end of a run's lease for the time when the key is free.
-pub(super) fn held_until_done(held: &KeyStatus) -> String {
-    holders(held, " unless renewed")
+/// Like [`held_by`], for a run that the holders keep out: `held by backup@db1 (pg_dump) for 12m`. The lease is mentioned
+/// only if nobody renews it. The store reported the holders `age` before the time of `held`.
+pub(super) fn held_briefly(held: &KeyStatus, age: Duration) -> String {
+    holders(held, Detail::Brief { age })
 }
 
-fn holders(held: &KeyStatus, after_lease_of_run: &str) -> String {
+#[derive(Clone, Copy)]
+enum Detail {
+    Full,
+    Brief { age: Duration },
+}
+
+fn holders(held: &KeyStatus, detail: Detail) -> String {
     let Some(first) = held.holders.first() else {
         return format!("held by {}", held.foreign.as_ref().map_or("something that is not rlock's".into(), foreign));
     };
-    let owner = first.owner();
+    let (owner, time): (_, fn(u64) -> String) = match detail {
+        Detail::Full => (first.owner(), instant),
+        Detail::Brief { .. } => (first.owner().without_pid(), instant_in_seconds),
+    };
     let name = owner.shown();
     let more = and_more(held.holders.len() - 1 + held.more);
     let left = short_ms(first.until_ms.saturating_sub(held.now_ms));
     if owner.freeze {
-        return format!("held by {}, {}", owner.as_freezer(), frozen_until(first, held.now_ms));
+        return format!("held by {}, {}", owner.as_freezer(), frozen_until(first, held.now_ms, time));
     }
     if !first.process && !owner.acquired {
-        return format!("kept until {}, {left} left, after a run of {name} that ended{more}", instant(first.until_ms));
+        return format!("kept until {}, {left} left, after a run of {name} that ended{more}", time(first.until_ms));
     }
     let limit = held.holders.iter().fold(first.limit, |limit, holder| limit.stricter(holder.limit));
     let kind = if limit.is_exclusive() { String::new() } else { format!(" ({})", kind(limit)) };
@@ -92,17 +104,22 @@ fn holders(held: &KeyStatus, after_lease_of_run: &str) -> String {
     if first.process && first.until_ms < held.now_ms {
         return format!("held by {name} for {held_for} (probably suspended){more}{kind}");
     }
-    let until = match owner.ci_job {
-        Some(_) => format!(", {FOLLOWED}"),
-        None if owner.acquired => format!(", until {}", instant(first.until_ms)),
-        None if more.is_empty() || after_lease_of_run.is_empty() => after_lease_of_run.into(),
-        None => format!("{after_lease_of_run},"),
+
+    // Judge the renewals as of the store's report, since the holder may have renewed after it.
+    let is_late = |age| HolderView::new(first, false, held.now_ms.saturating_sub(ms(age))).not_renewed_ms.is_some();
+    let lease = match (detail, &owner.ci_job) {
+        (Detail::Brief { age }, _) if is_late(age) => format!(" (no longer renewed, lease {left} left)"),
+        (Detail::Brief { .. }, Some(_)) => format!(", {FOLLOWED}"),
+        (Detail::Full, Some(_)) => format!(", lease {left} left, {FOLLOWED}"),
+        _ if owner.acquired => format!(", lease {left} left, until {}", time(first.until_ms)),
+        (Detail::Brief { .. }, None) => String::new(),
+        (Detail::Full, None) => format!(", lease {left} left"),
     };
-    format!("held by {name} for {held_for}, lease {left} left{until}{more}{kind}")
+    format!("held by {name} for {held_for}{lease}{more}{kind}")
 }
 
 /// Says when the freezes of the claim `held` end.
-fn frozen_until(held: &Entry, now_ms: u64) -> String {
+fn frozen_until(held: &Entry, now_ms: u64, time: fn(u64) -> String) -> String {
     let freezes = FreezeList::of(held, now_ms);
     let Some(longest) = freezes.longest() else {
         return if freezes.all.is_empty() { "whose freeze is ending" } else { "which waits for other keys" }.into();
@@ -113,7 +130,7 @@ fn frozen_until(held: &Entry, now_ms: u64) -> String {
         count => format!(", and {count} other freezes"),
     };
     let left = short_ms(longest.until_ms.saturating_sub(now_ms));
-    format!("frozen until {}, {left} left{others}", instant(longest.until_ms))
+    format!("frozen until {}, {left} left{others}", time(longest.until_ms))
 }
 
 /// Describes another program's lock, as in `a Laravel job lock (string), 21s left`.
@@ -133,7 +150,7 @@ pub fn revoked_by(entry: &LogEntry) -> Option<String> {
 /// Says who ran `force-release` and why, if the entry says, as in `root@db2 ran force-release (reason: disk full)`.
 pub(super) fn forced(entry: &LogEntry) -> Option<String> {
     let reason = entry.reason.as_ref().map(|reason| format!(" (reason: {})", shown(reason, 256))).unwrap_or_default();
-    Some(format!("{} ran force-release{reason}", Owner::from_members(entry.by.as_ref()?).shown()))
+    Some(format!("{} ran force-release{reason}", Owner::from_members(entry.by.as_ref()?).without_pid().shown()))
 }
 
 /// Says how long there is to resume a holder after Ctrl-Z, and what happens `otherwise`.

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::{BusyIn, Logger, Notice};
+use super::{BusyIn, Logger, Notice, QueuePlace};
 use crate::claim::{ClaimId, Entry};
 use crate::clock::{BootInstant, ms};
 use crate::store::KeyStatus;
@@ -15,6 +15,8 @@ use crate::store::KeyStatus;
 const FIRST: Duration = Duration::from_secs(1);
 /// The remaining lease above which a claim of `acquire` counts as a freeze.
 const FREEZE: Duration = Duration::from_secs(60 * 60);
+/// How long before the end of `--wait` no further line is printed, since the last one says the same.
+const QUIET_END: Duration = Duration::from_millis(250);
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Reports the progress of one wait.
@@ -26,6 +28,8 @@ pub struct WaitProgress {
     silence_logged: Option<BootInstant>,
     was_live: bool,
     is_releasing: bool,
+    /// The value of `--wait`.
+    limit: Option<Duration>,
 }
 
 /// The last event of the wait.
@@ -39,6 +43,17 @@ impl WaitProgress {
     /// Creates a reporter that prints at `interval`, which must not be zero. `None` selects the default schedule.
     pub fn every(interval: Option<Duration>) -> Self {
         Self { lines: QueueLines { interval, ..QueueLines::default() }, ..Self::default() }
+    }
+
+    /// Sets the `limit` of `--wait`.
+    #[must_use]
+    pub fn within(self, limit: Option<Duration>) -> Self {
+        Self { limit, ..self }
+    }
+
+    /// Whether a run that has `waited` is about to give up.
+    fn is_ending(&self, waited: Duration) -> bool {
+        self.limit.is_some_and(|limit| waited.saturating_add(QUIET_END) >= limit)
     }
 
     /// Notes the latest queue position and holders of a wait that started at `began`.
@@ -75,6 +90,7 @@ impl WaitProgress {
         match *self.latest.as_ref()? {
             Latest::Silent { since, .. } if logger.can_be_live() => Some(next_second(since)),
             Latest::Silent { since, .. } => Some(silence_due(self.silence_logged, since, self.lines.interval)),
+            Latest::Queued { began, .. } if self.is_ending(BootInstant::now().since(began)) => None,
             Latest::Queued { began, .. } if self.lines.logged.is_none() || logger.can_be_live() => {
                 Some(next_second(began))
             }
@@ -97,16 +113,16 @@ impl WaitProgress {
                     logger.log(&Notice::StoreSilent { error, tried, left });
                 }
             }
+            Some(Latest::Queued { began, .. }) if self.is_ending(now.since(*began)) => {}
             Some(Latest::Queued { key, queue, began, position, held, at }) => {
-                let held = &held.at(held.now_ms + ms(now.since(*at)));
-                let waited = now.since(*began);
+                let (waited, age) = (now.since(*began), now.since(*at));
+                let held = &held.at(held.now_ms + ms(age));
+                let place = QueuePlace { position: *position, waited, age, has_limit: self.limit.is_some() };
                 let is_live = logger.can_be_live();
                 let lines = &mut self.lines;
                 let notice = |is_live| match queue {
                     BusyIn::Turns => Notice::TurnAwaited { key, held, waited },
-                    BusyIn::Store | BusyIn::LocalFirst => {
-                        Notice::Queued { key, held, position: *position, waited, is_live }
-                    }
+                    BusyIn::Store | BusyIn::LocalFirst => Notice::Queued { key, held, place, is_live },
                 };
                 let is_frozen = is_frozen(held);
                 let is_endless = is_frozen || held.foreign.as_ref().is_some_and(|foreign| foreign.left.is_none());

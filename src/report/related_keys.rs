@@ -23,7 +23,7 @@ pub(crate) fn left(keys: &[RelatedKey], is_only_removal: bool) -> impl Iterator<
     };
     let of = |is_own| listed(keys.iter().filter(|key| (key.relation == KeyRelation::Own) == is_own).map(with_time));
     let advice = if is_only_removal {
-        "; if the application reads every key under that prefix, delete them, and next time give --log-entries 0"
+        "; if the application reads every key under that prefix, delete them, and next time pass --log-entries 0"
     } else {
         ""
     };

@@ -108,7 +108,8 @@ impl Logger {
         has_terminal() && is_foreground(&std::io::stderr())
     }
 
-    /// Prints `notice` if its level is enabled.
+    /// Prints `notice` if its level is enabled. Its hint takes a second line on a terminal. Elsewhere an event stays one
+    /// line, which has the hint only with `--verbose`.
     pub fn log(&self, notice: &Notice<'_>) {
         let is_enabled = match notice.level() {
             Level::Verbose => self.output.verbose,
@@ -120,8 +121,17 @@ impl Logger {
         if is_enabled && crate::testing::host::capture(&format!("{notice}\n")) {
             return;
         }
-        if is_enabled {
-            self.writer.submit(WriterMessage::Line(notice.to_string()));
+        if !is_enabled {
+            return;
+        }
+        let (line, hint) = match (has_terminal(), self.output.verbose) {
+            (true, _) => (notice.to_string(), notice.hint()),
+            (false, true) => (notice.in_full(), None),
+            (false, false) => (notice.to_string(), None),
+        };
+        // The hint has the prefix too, by which readers of a saved session know rlock's own lines.
+        for line in [Some(line), hint].into_iter().flatten() {
+            self.writer.submit(WriterMessage::Line(line));
         }
     }
 

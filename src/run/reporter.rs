@@ -66,7 +66,7 @@ impl Reporter {
             logger: Logger::new(settings.output),
             script: context.work.script().cloned(),
             report: Report { limit: run.limit.into(), ..Report::new(&run.keys[0], settings.store.url.name()) },
-            progress: WaitProgress::every(run.wait_log),
+            progress: WaitProgress::every(run.wait_log).within(run.wait),
             wait_warning: run.wait_warning.clone(),
             has_named_own_job: false,
             subject: MemberId::from_index(0),

@@ -46,7 +46,7 @@ use crate::{registry, sys};
 /// How long a run that cannot begin waits for the store to release its claim.
 const SETUP_RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 
-const JOB_HAS_ENDED: &str = "the CI job has ended (--follow-job); not run; to run after the job, omit the option and \
+const JOB_HAS_ENDED: &str = "not run: the CI job has ended (--follow-job); to run after the job, omit the option and \
                              set RLOCK_FOLLOW_JOB=false";
 
 /// An opened store, ready to be handed to the thread that sends its requests.
@@ -273,7 +273,7 @@ fn add_turn(context: &mut RunContext<'_>, key: &Key, outer: &mut OuterClaim) -> 
     let turns = Arc::new(Turns::under(outer.id, &outer.claim_file).with_context(no_descriptor)?);
     let deadline = BootInstant::now() + context.settings.store.timeout;
     outer.ancestors = turns.join(&Enclosing::turn_ids(key, &turns), deadline).map_err(|error| {
-        ExitKind::Unavailable.error(format!("{}: cannot take a turn: {error}; not run", ticked(key.as_str())))
+        ExitKind::Unavailable.error(format!("not run: {}: cannot take a turn: {error}", ticked(key.as_str())))
     })?;
     outer.turns = Some(Arc::clone(&turns));
 

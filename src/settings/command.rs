@@ -76,7 +76,7 @@ pub(super) fn require(args: &RunArgs, run: &RunSettings, file: &File) -> Result<
         let key = shown(run.keys[0].as_str(), MOST_SHOWN);
         let path = file.existing_path().unwrap_or(Path::new(DEFAULT_PATH)).display();
         return Err(ExitKind::Usage.error(format!(
-            "the command is missing; give it after --, or set `command` in the table of `{key}` in {path}; try: rlock \
+            "the command is missing; pass it after --, or set `command` in the section of `{key}` in {path}; try: rlock \
              run --help"
         )));
     };
@@ -88,5 +88,5 @@ pub(super) fn require(args: &RunArgs, run: &RunSettings, file: &File) -> Result<
         "a nested run on the same key"
     };
     Err(ExitKind::Usage
-        .error(format!("the command is missing, since {who} ignores the one at {place}; give it after --")))
+        .error(format!("the command is missing, since {who} ignores the one at {place}; pass it after --")))
 }

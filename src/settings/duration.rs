@@ -175,8 +175,8 @@ mod tests {
     #[test]
     fn surrounding_whitespace_is_named() {
         for (text, what) in [
-            ("1m ", "ends in a blank"),
-            (" 1m", "begins with a blank"),
+            ("1m ", "ends in a space"),
+            (" 1m", "begins with a space"),
             ("30\n", "ends in a newline"),
             ("5\r", "ends in a carriage return"),
         ] {

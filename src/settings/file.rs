@@ -246,7 +246,7 @@ mod tests {
         for (text, error) in [
             (
                 "url = 'x'\n\nlease = 3\n",
-                "/f.toml:3: unknown setting `lease`; the file takes tables such as [keys.\"KEY\"], and these long options: accept,",
+                "/f.toml:3: unknown setting `lease`; the file takes sections such as [keys.\"KEY\"], and these long options: accept,",
             ),
             ("tll = 3\n", "/f.toml:1: unknown setting `tll`; write `ttl`"),
             ("store_timeout = 3\n", "/f.toml:1: unknown setting `store_timeout`; write `store-timeout`"),

@@ -63,7 +63,7 @@ pub(super) fn resolve(
         return Ok(Password::None);
     }
     let option = if is_command { "--password-command" } else { "--password-file" };
-    let hint = format!("{name} applies only to the `url` in that file: name this server there, or give {option}");
+    let hint = format!("{name} applies only to the `url` in that file: name this server there, or pass {option}");
     Ok(Password::NotApplied { hint })
 }
 
@@ -76,7 +76,7 @@ fn line(given: &Given<'_>) -> Result<OsString, Error> {
     given.check_length(LONGEST_COMMAND)?;
     let bytes = given.text.as_encoded_bytes();
     if bytes.trim_ascii().is_empty() || bytes.contains(&0) {
-        return Err(given.error("is empty or has a NUL; give a shell line that prints the password"));
+        return Err(given.error("is empty or has a NUL; pass a shell command that prints the password"));
     }
     Ok(given.text.into())
 }

@@ -5,7 +5,7 @@ use super::slip::Slip;
 use super::sources::Sources;
 use super::{Command, RunSettings, table};
 use crate::child::{pipes, shell_syntax};
-use crate::exit::{Error, ExitKind};
+use crate::exit::{Error, ExitKind, NOT_RUN};
 use crate::job::Cause;
 use crate::lock::inherited::ClaimList;
 use crate::registry;
@@ -38,6 +38,11 @@ impl Refusal {
         self.error.code.error(format!("{}{}", self.error, self.private_end))
     }
 
+    /// The mistake and its fix, for `doctor`.
+    pub(crate) fn without_verdict(&self) -> String {
+        self.in_full().text.trim_start_matches(NOT_RUN).into()
+    }
+
     /// The error for a dry run, which shows no argument of the command.
     pub(crate) fn without_arguments(&self) -> Error {
         if self.quotes_line { self.error.clone() } else { self.in_full() }
@@ -51,7 +56,7 @@ impl Refusal {
     pub(super) fn of_line(run: &RunSettings, sources: &Sources) -> Option<Self> {
         let Some(Command::Shell(line)) = &run.command else { return None };
         if line.as_encoded_bytes().trim_ascii().is_empty() {
-            let why = "the line of -c is empty; not run; set its variable, or give a command";
+            let why = "not run: the shell command of -c is empty; set its variable, or write a command";
             return Some(Self::new(Cause::EmptyLine, ExitKind::Usage.error(why)));
         }
         if run.shell.is_some() {
@@ -67,8 +72,8 @@ impl Refusal {
         (run.once.is_some() && pipes::has_unchecked_pipe(&line)).then(|| Self {
             cause: Cause::UncheckedPipe,
             error: ExitKind::Usage.error(
-                "the line has a pipe, so a failure before its last command would mark the ID as done; not run; if \
-                 that is meant, pass --shell sh, and otherwise set pipefail",
+                "not run: the command has a pipe, so a failure could count as done; pass --shell sh to allow that, or \
+                 set pipefail",
             ),
             quotes_line: place.is_none(),
             private_end: place.map_or_else(|| with_pipefail(&line), |place| with_pipefail_in_table(&place)),
@@ -81,7 +86,7 @@ fn with_pipefail(line: &str) -> String {
     // An enclosing run may store stderr. These characters may mark a password, and a crontab needs `\%`.
     let is_private = !ClaimList::inherited().0.is_empty() || line.contains(['=', '@', '%']);
     let shell = if shell_syntax::has_pipefail() { "" } else { "--shell bash " };
-    let line = if is_private { "YOUR LINE" } else { line.trim_end() };
+    let line = if is_private { "YOUR COMMAND" } else { line.trim_end() };
     format!(": {shell}-c {}", quoted(&format!("set -o pipefail; {line}")))
 }
 

@@ -143,7 +143,7 @@ fn doctor(args: &DoctorArgs, sources: &Sources) -> Result<DoctorTask, Error> {
         // An ACL rule cannot contain a space, and a shell and redis-cli treat quotes and backslashes differently.
         let is_plain =
             |glob: &str| !glob.is_empty() && !escape(glob).contains([' ', '\'', '\\']) && !glob.starts_with('~');
-        let why = "is not a pattern of keys; give one like 'job:*', with ? in place of a blank, a quote or a backslash";
+        let why = "is not a pattern of keys; give one like 'job:*', with ? in place of a space, a quote or a backslash";
         let given = Given::from_cli("--acl", glob);
         given.check_length(LONGEST_PATTERN)?;
         let glob = given.parse(|glob| is_plain(glob).then(|| glob.to_owned()), why)?;

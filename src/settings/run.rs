@@ -351,7 +351,7 @@ pub(crate) fn cli_shell(path: Option<&OsString>, has_line: bool) -> Result<Optio
     if has_line {
         given.input_path().map(Some)
     } else {
-        Err(given.error("would have no effect; give the line with -c"))
+        Err(given.error("would have no effect; pass the command with -c"))
     }
 }
 

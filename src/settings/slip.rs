@@ -85,7 +85,7 @@ impl Slip {
         if text.is_empty() {
             let option = if kind == "ID" { "--once" } else { "--name" };
             let what = format!("{option} is empty, perhaps because a variable is unset");
-            return Some(Self { what, why: None, fix: "give it a value" });
+            return Some(Self { what, why: None, fix: "pass a value" });
         }
         let (what, fix) = match (placeholder(text), unseen(text)) {
             (Some(_), _) => (
@@ -127,7 +127,7 @@ impl fmt::Display for Slip {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.why {
             Some(why) => write!(f, "{}, and is used as it is: {why}; {}", self.what, self.fix),
-            None => write!(f, "{}; not run; {}", self.what, self.fix),
+            None => write!(f, "not run: {}; {}", self.what, self.fix),
         }
     }
 }

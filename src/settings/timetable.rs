@@ -41,7 +41,7 @@ pub(super) fn resolve(
 ) -> Result<(), Error> {
     let (every, timetable) = read(args, sources, started, warnings)?;
     if args.overdue_after.is_some() && timetable.is_none() {
-        let why = "--overdue-after counts from a scheduled time; add --once-per, or give --expect a cron expression";
+        let why = "--overdue-after counts from a scheduled time; add --once-per, or pass --expect a cron expression";
         return Err(ExitKind::Usage.error(why));
     }
     run.launched_ms = ms(started);

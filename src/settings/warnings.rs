@@ -90,7 +90,7 @@ fn about_variables(given: &[String], takes_lock: bool) -> Vec<String> {
         let is_callers = [table::NAME.name(), table::COMMAND.name()].contains(&option.as_str())
             || given.iter().any(|name| name == setting.name());
         (is_ignored && !is_read && !is_callers)
-            .then(|| format!("{variable} is ignored; give --{option}, or set `{option}` in the config file"))
+            .then(|| format!("{variable} is ignored; pass --{option}, or set `{option}` in the config file"))
     };
     std::env::vars_os().filter(|(_, value)| !value.is_empty()).filter_map(|(name, _)| warning(name.to_str()?)).collect()
 }
@@ -151,7 +151,7 @@ fn about_url(given: &Given<'_>) -> Option<String> {
 fn about_wildcard(key: &Key) -> Option<String> {
     let name = abridged(key.as_str(), MOST_SHOWN);
     name.ends_with('*')
-        .then(|| format!("`{name}` is locked as one key, not as a pattern; give -k for each key to lock"))
+        .then(|| format!("`{name}` is locked as one key, not as a pattern; pass -k for each key to lock"))
 }
 
 /// Returns the values of `--since`, `--max-age` and `--log-max-age`, in which `M` means months.

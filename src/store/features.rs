@@ -132,10 +132,10 @@ impl Features {
             MissingFeature::Shared => "shared locks are not supported; omit --shared".into(),
             MissingFeature::Permits => "permits are not supported; omit --permits".into(),
             MissingFeature::ShortTtl => {
-                format!("leases under {} are not supported; give a longer --ttl", short(self.least_ttl))
+                format!("leases under {} are not supported; pass a longer --ttl", short(self.least_ttl))
             }
             MissingFeature::LongTtl => {
-                format!("leases over {} are not supported; give a shorter --ttl", short(self.greatest_ttl))
+                format!("leases over {} are not supported; pass a shorter --ttl", short(self.greatest_ttl))
             }
             MissingFeature::Detached => {
                 "a claim cannot outlive its process in this store; use `run` without --hold-at-least".into()

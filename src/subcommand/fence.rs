@@ -70,7 +70,7 @@ fn admit(
     loop {
         if let Some(higher) = eviction::higher_than(token, state) {
             return Err(ExitKind::Stale
-                .error(format!("token {token} is too old: {higher} waits for {}; not run", state.name())));
+                .error(format!("not run: token {token} is too old: {higher} waits for {}", state.name())));
         }
         // Lock the state file even if processes that `--evict` killed are still alive, so that no other `fence` starts
         // its command beside them.
@@ -122,8 +122,8 @@ fn log_busy(state: &FenceStateFile<'_>, logger: &Logger) {
     let file = state.name();
     let processes =
         locking_processes(state.descriptor()).unwrap_or_else(|| format!("another command (see: fuser -v {file})"));
-    let advice = "give a longer --wait, or end the process if an earlier command left it behind";
-    logger.log(&Notice::Warning(&format!("{file} is locked by {processes}; not run: {advice}")));
+    let advice = "pass a longer --wait, or end the process if an earlier command left it behind";
+    logger.log(&Notice::Warning(&format!("not run: {file} is locked by {processes}; {advice}")));
 }
 
 fn parse_token(text: &str) -> Result<u64, Error> {

@@ -26,7 +26,7 @@ use crate::report::{ForceReleaseNotice, ForeignView, HolderView, KeyView, Notice
 use crate::settings::{ForceReleaseSettings, Settings};
 use crate::store::StoreErrorKind::Config;
 use crate::store::{Certainty, Foreign, ForeignKind, KeyStatus, RelatedKey, StoreError};
-use crate::text::{cut_with_ellipsis, escape, shown};
+use crate::text::{cut_with_ellipsis, escape, short_ms, shown};
 
 /// How many bytes of `--reason` are kept.
 const LONGEST_REASON: usize = 256;
@@ -268,9 +268,18 @@ impl<'a> Removal<'a> {
         let log = foreign::where_logged(client, self.key).filter(|_| self.is_unused_by_rlock());
         let log = log.map(|line| line + "\n").unwrap_or_default();
 
-        let answer = prompt(&format!("rlock: {}\n{log}{question} [y/N] ", escape(&state)))
-            .ok_or_else(|| ExitKind::Usage.error(format!("{state}; no terminal to confirm on: pass --yes")))?;
+        let answer = prompt(&format!("rlock: {}\n{log}{question} [y/N] ", escape(&state))).ok_or_else(|| {
+            let state = self.renewed_holder().map_or(state, |holder| format!("`{}` is held by {holder}", self.name));
+            ExitKind::Usage.error(format!("left alone: {state}; no terminal, so pass --yes"))
+        })?;
         Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
+    }
+
+    /// Describes the target briefly, if it is the key's only holder and renews its lease.
+    fn renewed_holder(&self) -> Option<String> {
+        let (Target::Holders(_), [holder]) = (&self.target, &self.view.holders[..]) else { return None };
+        let is_renewed = holder.renew_every_ms.is_some() && holder.not_renewed_ms.is_none();
+        is_renewed.then(|| format!("{} for {}", holder.who.without_pid().shown(), short_ms(holder.held_ms)))
     }
 
     fn notice<'b>(&'b self, notice: ForceReleaseNotice<'b>) -> Notice<'b> {

@@ -1,6 +1,6 @@
 //! Names the characters that slip into a value unnoticed, from an editor, a web page or one level of quoting too many.
 //!
-//! Each description follows the name of the value, as in "the key ends in a blank".
+//! Each description follows the name of the value, as in "the key ends in a space".
 
 use super::{escape, is_deceptive};
 
@@ -22,12 +22,12 @@ pub fn unseen(text: &str) -> Option<String> {
 
 fn named(c: char) -> String {
     match c {
-        ' ' => "a blank".into(),
+        ' ' => "a space".into(),
         '\n' => "a newline".into(),
         '\r' => "a carriage return (\\r), as in Windows line endings".into(),
         '\t' => "a tab".into(),
         c if c.is_control() => format!("the control character {}", escape(&c.to_string())),
-        c => format!("the blank {}", code_point(c)),
+        c => format!("the space {}", code_point(c)),
     }
 }
 
@@ -106,9 +106,9 @@ mod tests {
     #[test]
     fn each_kind_is_named() {
         for (text, what) in [
-            ("job ", "ends in a blank"),
-            ("\u{a0}job", "begins with the blank U+00A0"),
-            ("a\u{a0}b", "has the blank U+00A0"),
+            ("job ", "ends in a space"),
+            ("\u{a0}job", "begins with the space U+00A0"),
+            ("a\u{a0}b", "has the space U+00A0"),
             ("jo\u{200b}b", "has the invisible character U+200B"),
             ("\u{feff}job", "has the invisible character U+FEFF"),
             ("jo\u{200d}b", "has the invisible character U+200D"),

@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn advice_is_cut() {
-        assert_eq!(without_advice("`a; b` is held by x; not run (see: rlock inspect)"), "`a; b` is held by x");
+        assert_eq!(without_advice("`a; b` is held by x; gave up (see: rlock inspect)"), "`a; b` is held by x");
         assert_eq!(without_advice("no vote for 2m (wait; or do that)"), "no vote for 2m");
         assert_eq!(without_advice("`a`: removed (see: rlock inspect --url redis://u@h a)"), "`a`: removed");
     }

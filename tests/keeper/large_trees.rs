@@ -99,7 +99,7 @@ fn before_the_end(fixture: &Fixture, tree: &[&str; 3]) -> i64 {
     fixture.server().thaw();
     let printed = Running::from(child).done().code(79).stderr;
     let spare = i64::try_from(end).unwrap() - i64::try_from(dead).unwrap();
-    assert!(!kit::is_timed() || !printed.contains("by hand"), "{spare} ms before the end: {printed}");
+    assert!(!kit::is_timed() || !printed.contains("manually"), "{spare} ms before the end: {printed}");
     until("the key is free", || (!fixture.is_held("job")).then_some(()));
     spare
 }

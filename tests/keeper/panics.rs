@@ -59,7 +59,7 @@ fn a_panic_in_a_renewal_is_a_lost_lease() {
 
 fn a_panic_in_an_acquire_is_an_internal_error() {
     let (printed, report, fixture) = played("at once", 70);
-    assert!(printed.len() == 2 && printed[1].ends_with("not run"), "{printed:?}");
+    assert!(printed.len() == 2 && printed[1].starts_with("rlock: not run: "), "{printed:?}");
     assert!(report.contains("\"outcome\":\"failed\""), "{report}");
     assert!(!fixture.path("first").exists(), "it has started its command: {printed:?}");
 }

@@ -78,5 +78,5 @@ pub(crate) fn assert_marked_as_ignored() {
     // The standard harness names each thread after the path of its test.
     let is_test = thread::current().name().is_some_and(|name| name.contains("::"));
     let runs_ignored = env::args().any(|argument| argument == "--ignored" || argument == "--include-ignored");
-    assert!(!is_test || runs_ignored, "mark this test as ignored because it needs Redis, or give --include-ignored");
+    assert!(!is_test || runs_ignored, "mark this test as ignored because it needs Redis, or pass --include-ignored");
 }

@@ -307,7 +307,7 @@ fn what_consul_cannot_do_is_refused_with_the_way_out() {
     let fixture = Fixture::new();
     let _holder = fixture.holder_until_go(&["--permits=3"]);
     for (line, code, part) in [
-        ("run -k job --permits=2 true", 78, "give --permits 3"),
+        ("run -k job --permits=2 true", 78, "pass --permits 3"),
         ("run -k job -s true", 78, "omit --shared"),
         ("run -k job --max-queue=1 true", 78, "omit --max-queue"),
         ("run -k a/../.. true", 78, "omit the `..`"),

@@ -81,7 +81,7 @@ impl Claimant {
             && *result != AcquireResult::Gone
             && ClaimOptions::of(&self.config.request.metadata).goes_by_arrival()
         {
-            let what = "this run was out of touch for over a minute, so it may pass a newer one; give --supersede=N";
+            let what = "this run was out of touch for over a minute, so it may pass a newer one; pass --supersede=N";
             self.events.push(ClaimEvent::Warning(what.into()));
         }
     }
@@ -93,7 +93,7 @@ impl Claimant {
         let shown = granted.as_secs_f64();
         let store = &self.config.store;
         let warning =
-            format!("{store} grants a lease of {shown}s, not {requested}s; give --ttl {shown}s to silence this");
+            format!("{store} grants a lease of {shown}s, not {requested}s; pass --ttl {shown}s to silence this");
         self.events.push(ClaimEvent::Warning(warning));
         self.config.request.ttl_ms = ms(granted);
     }

@@ -118,6 +118,6 @@ fn refused(alert: Alert, files: &TlsFiles) -> Option<String> {
     };
     Some(match &files.cert {
         Some(cert) => format!("refuses the client certificate {}: {why}", cert.display()),
-        None => "wants a client certificate; give --tls-cert and --tls-key".into(),
+        None => "wants a client certificate; pass --tls-cert and --tls-key".into(),
     })
 }

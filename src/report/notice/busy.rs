@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use crate::claim::Owner;
-use crate::report::phrases::{and_more, held_until_done, inspect_hint, ticked};
+use crate::report::phrases::{and_more, held_briefly, inspect_hint, ticked};
 use crate::report::turns::UNNAMED;
 use crate::store::{ForeignKind, KeyStatus};
-use crate::suggestion;
 use crate::text::{abridged, fitted, short, short_ms, shown};
+use crate::{suggestion, timing};
 
-const LIMIT: &str = "(--wait sets a limit)";
 /// How many columns of a key the live line shows.
 const LONGEST_LIVE_KEY: usize = 40;
 
@@ -20,25 +19,36 @@ pub enum BusyIn {
     Store,
     /// In the local store of `--local-first`.
     LocalFirst,
-    /// Among the runs that have adopted one claim.
+    /// Among the runs that share one claim.
     Turns,
 }
 
-/// Formats the message that the key was not obtained, at once or after `waited`.
+impl BusyIn {
+    /// Says where to learn more about the holders of `key`.
+    pub(super) fn hint(self, key: &str) -> String {
+        match self {
+            Self::Store => inspect_hint(key),
+            Self::LocalFirst => format!("see: {}", suggestion::local_command("inspect", &[key])),
+            Self::Turns => "see: man rlock-locks, Nested runs".into(),
+        }
+    }
+}
+
+/// Says why the key was not obtained, at once or after `waited`.
 pub(super) fn busy(key: &str, held: &KeyStatus, waited: Option<Duration>, queue: BusyIn) -> String {
-    let waited =
-        waited.map(|waited| format!("gave up after {} of waiting (--wait), ", short(waited))).unwrap_or_default();
-    let hint = match queue {
-        BusyIn::Store => inspect_hint(key),
-        BusyIn::LocalFirst => format!("--local-first; see: {}", suggestion::local_command("inspect", &[key])),
-        BusyIn::Turns => "runs inside one lock take turns; see: man rlock-locks, Nested runs".into(),
-    };
-    format!("{}; {waited}not run ({hint})", is_held_in(queue, key, held))
+    // A waiter last asks the store shortly before it gives up.
+    let age = if waited.is_some() { timing::REFRESH } else { Duration::ZERO };
+    let waited = waited.map(|waited| format!("; gave up after {} (--wait)", short(waited))).unwrap_or_default();
+    match queue {
+        BusyIn::Store => format!("{}{waited}", is_held(key, held, age)),
+        BusyIn::LocalFirst => format!("{} (--local-first){waited}", is_held(key, held, age)),
+        BusyIn::Turns => format!("{}{waited}; runs inside one lock take turns", is_held_by_sibling(key, held)),
+    }
 }
 
 /// Formats "KEY is held by …" for a run that has asked in `queue`.
 pub(in crate::report) fn is_held_in(queue: BusyIn, key: &str, held: &KeyStatus) -> String {
-    if queue == BusyIn::Turns { is_held_by_sibling(key, held) } else { is_held(key, held) }
+    if queue == BusyIn::Turns { is_held_by_sibling(key, held) } else { is_held(key, held, Duration::ZERO) }
 }
 
 pub(super) fn turn_awaited(key: &str, held: &KeyStatus, waited: Duration) -> String {
@@ -56,13 +66,13 @@ fn is_held_by_sibling(key: &str, held: &KeyStatus) -> String {
 }
 
 pub(super) fn queue_full(key: &str, held: &KeyStatus, waiting: usize) -> String {
-    format!("{}; {waiting} waiting is more than --max-queue, not run ({})", is_held(key, held), inspect_hint(key))
+    format!("{}; {waiting} waiting is more than --max-queue", is_held(key, held, Duration::ZERO))
 }
 
 pub(super) fn superseded(key: &str, build: Option<u64>, by: &Owner) -> String {
     let is_lower = build.is_some() && build < by.build;
-    let hint = if is_lower { " (to go back, use `run --again`)" } else { "" };
-    format!("{}; not run{hint}", superseded_by(key, build, by))
+    let way_out = if is_lower { " (to go back, use `run --again`)" } else { "" };
+    format!("{}{way_out}", superseded_by(key, build, by))
 }
 
 pub(in crate::report) fn superseded_by(key: &str, build: Option<u64>, by: &Owner) -> String {
@@ -72,23 +82,48 @@ pub(in crate::report) fn superseded_by(key: &str, build: Option<u64>, by: &Owner
 }
 
 pub(super) fn held_too_long(key: &str, held: &KeyStatus, most: Duration) -> String {
-    format!("{}; that is longer than --warn-held {}, not run ({})", is_held(key, held), short(most), inspect_hint(key))
+    format!("{}; longer than --warn-held {}", is_held(key, held, timing::REFRESH), short(most))
 }
 
-pub(super) fn queued(key: &str, held: &KeyStatus, position: usize, waited: Duration, is_live: bool) -> String {
-    let place = if position == 0 { String::new() } else { format!(", position {position}") };
+/// The state of a wait in a key's queue.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct QueuePlace {
+    /// The position from 1, or 0 if it is not known.
+    pub position: usize,
+    /// How long the wait has taken.
+    pub waited: Duration,
+    /// How long ago the store reported the holders.
+    pub age: Duration,
+    /// Whether `--wait` limits the wait.
+    pub has_limit: bool,
+}
+
+impl QueuePlace {
+    pub(super) fn hint(self) -> Option<&'static str> {
+        (!self.has_limit).then_some("--wait sets a limit")
+    }
+}
+
+pub(super) fn queued(key: &str, held: &KeyStatus, place: QueuePlace, is_live: bool) -> String {
+    let QueuePlace { position, waited, age, .. } = place;
+    let named = |name| if position == 0 { String::new() } else { format!(", {name} {position}") };
     if is_live {
         // The terminal may cut the line, so the key comes first, and leaves room for the position and the holder.
         let key = fitted(&abridged(&shown(key, usize::MAX), LONGEST_LIVE_KEY), LONGEST_LIVE_KEY + 1);
-        return format!("waiting {} for `{key}`{place}: {} {LIMIT}", short(waited), held_until_done(held));
+        let hint = place.hint().map(|hint| format!(" ({hint})")).unwrap_or_default();
+        return format!(
+            "waiting {} for `{key}`{}: {}{hint}",
+            short(waited),
+            named("position"),
+            held_briefly(held, age)
+        );
     }
-    let waited = if waited.as_secs() == 0 { String::new() } else { format!(" for {} so far", short(waited)) };
-    let queue = if position == 0 { "" } else { " in the queue" };
-    format!("{}; waiting{waited}{place}{queue} {LIMIT}", is_held(key, held))
+    let waited = if waited.as_secs() == 0 { String::new() } else { format!(" {} so far", short(waited)) };
+    format!("waiting{waited}{}: {}", named("queue position"), is_held(key, held, age))
 }
 
 /// Formats "KEY is held by …". For another program's lock, adds how that lock ends.
-fn is_held(key: &str, held: &KeyStatus) -> String {
+fn is_held(key: &str, held: &KeyStatus, age: Duration) -> String {
     let end = match held.foreign.as_ref().map(|foreign| foreign.left) {
         _ if held
             .foreign
@@ -107,7 +142,7 @@ fn is_held(key: &str, held: &KeyStatus) -> String {
         }
         None => String::new(),
     };
-    format!("{} is {}{end}", ticked(key), held_until_done(held))
+    format!("{} is {}{end}", ticked(key), held_briefly(held, age))
 }
 
 #[cfg(test)]
@@ -115,7 +150,7 @@ mod tests {
     use super::*;
     use crate::claim::{ClaimId, Entry, Limit};
 
-    const HELD: &str = "held by backup@db1 (pg_dump, rlock pid 4121) for 12m, lease 21s left";
+    const HELD: &str = "held by backup@db1 (pg_dump) for 12m";
 
     fn held(holders: usize) -> KeyStatus {
         let metadata = r#""host":"db1","pid":4121,"user":"backup","cmd":"pg_dump""#.into();
@@ -126,34 +161,50 @@ mod tests {
         KeyStatus { holders: vec![entry; holders], now_ms: 720_000, ..KeyStatus::default() }
     }
 
-    #[test]
-    fn a_busy_line_names_the_holder_and_where_to_look() {
-        let busy = |key, holders, waited| busy(key, &held(holders), waited, BusyIn::Store);
-        assert_eq!(
-            busy("job:a", 1, None),
-            format!("`job:a` is {HELD} unless renewed; not run (see: rlock inspect job:a)")
-        );
-        assert_eq!(
-            busy("a b", 0, Some(Duration::from_secs(30))),
-            "`a b` is held by something that is not rlock's; gave up after 30s of waiting (--wait), not run (see: rlock inspect 'a b')"
-        );
-        assert!(busy("k", 2, None).contains("lease 21s left unless renewed, and 1 more; not run"));
+    fn place(waited_ms: u64) -> QueuePlace {
+        QueuePlace { position: 2, waited: Duration::from_millis(waited_ms), ..QueuePlace::default() }
     }
 
     #[test]
-    fn a_waiting_line_gives_the_holder_the_time_and_the_position() {
-        let line = |ms| queued("k", &held(1), 2, Duration::from_millis(ms), false);
-        let place = "position 2 in the queue (--wait sets a limit)";
-        assert_eq!(line(130_000), format!("`k` is {HELD} unless renewed; waiting for 2m10s so far, {place}"));
-        assert_eq!(line(3), format!("`k` is {HELD} unless renewed; waiting, {place}"));
+    fn a_busy_line_names_the_holder() {
+        let busy = |key, holders, waited| busy(key, &held(holders), waited, BusyIn::Store);
+        assert_eq!(busy("job:a", 1, None), format!("`job:a` is {HELD}"));
+        assert_eq!(
+            busy("a b", 0, Some(Duration::from_secs(30))),
+            "`a b` is held by something that is not rlock's; gave up after 30s (--wait)"
+        );
+        assert_eq!(busy("k", 2, None), format!("`k` is {HELD} and 1 more"));
+        assert_eq!(BusyIn::Store.hint("a b"), "see: rlock inspect 'a b'");
+    }
+
+    #[test]
+    fn the_lease_is_shown_only_if_nobody_renews_it() {
+        let later = held(1).at(730_000);
+        assert_eq!(is_held("k", &later, Duration::ZERO), format!("`k` is {HELD} (no longer renewed, lease 11s left)"));
+        // An old report says nothing about the renewals since.
+        assert_eq!(is_held("k", &later, Duration::from_secs(10)), format!("`k` is {HELD}"));
+
+        let mut acquired = later;
+        acquired.holders[0].metadata += r#","acquired":true"#;
+        let until = "lease 11s left, until 1970-01-01T00:12:21Z";
+        assert_eq!(is_held("k", &acquired, Duration::ZERO), format!("`k` is {HELD}, {until}"));
+    }
+
+    #[test]
+    fn a_waiting_line_gives_the_time_the_position_and_the_holder() {
+        let line = |ms| queued("k", &held(1), place(ms), false);
+        assert_eq!(line(130_000), format!("waiting 2m10s so far, queue position 2: `k` is {HELD}"));
+        assert_eq!(line(3), format!("waiting, queue position 2: `k` is {HELD}"));
     }
 
     #[test]
     fn a_live_line_begins_with_the_key_the_position_and_the_holder() {
-        let line = |key: &str| queued(key, &held(1), 2, Duration::from_secs(130), true);
+        let line = |key: &str| queued(key, &held(1), place(130_000), true);
         let seen = |key: &str| fitted(&format!("rlock: {}", line(key)), 100);
-        assert_eq!(line("k"), format!("waiting 2m10s for `k`, position 2: {HELD} unless renewed {LIMIT}"));
-        assert!(seen("job:backup").contains("`job:backup`, position 2: held by backup@db1 (pg_dump, rlock pid 4121)"));
+        assert_eq!(line("k"), format!("waiting 2m10s for `k`, position 2: {HELD} (--wait sets a limit)"));
+        let limited = queued("k", &held(1), QueuePlace { has_limit: true, ..place(130_000) }, true);
+        assert_eq!(limited, format!("waiting 2m10s for `k`, position 2: {HELD}"));
+        assert!(seen("job:backup").contains(&format!("`job:backup`, position 2: {HELD}")));
         assert!(seen(&format!("deploy:{}:api", "x".repeat(500))).contains("xx:api`"));
         for key in ["x".repeat(512), "鍵".repeat(100), "\u{1b}".repeat(100)] {
             let seen = seen(&key);

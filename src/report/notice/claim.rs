@@ -30,24 +30,24 @@ impl Deadlock {
     pub(super) fn text(self) -> String {
         match self {
             Self::Upgrade { held, wanted } => format!(
-                "is held by an enclosing rlock ({}), and an upgrade ({}) would wait for ever; not run: take the \
+                "is held by an enclosing rlock ({}), and an upgrade ({}) would wait forever; take the \
                  stricter lock in the outer rlock",
                 kind(held),
                 kind(wanted)
             ),
             Self::NotInherited { pid } => format!(
                 "is held by an enclosing rlock (pid {pid}), but its claim is not in RLOCK_CLAIM (sudo? env -i?), \
-                 so the wait would never end; not run: keep RLOCK_CLAIM and the user, or take the lock only outside"
+                 so the wait would never end; keep RLOCK_CLAIM and the user, or take the lock only outside"
             ),
             Self::InsideHold => {
-                "is held by this script's own `rlock hold`, so the wait might never end; not run: export the claim \
-                 that its --format sh prints, or give --no-reenter to wait anyway"
+                "is held by this script's own `rlock hold`, so the wait might never end; export the claim \
+                 that its --format sh prints, or pass --no-reenter to wait anyway"
                     .into()
             }
             Self::OutOfReach => {
-                "is held by a claim in RLOCK_CLAIM that cannot be adopted from here (another host, user or \
-                 container, or no room in /dev/shm and /tmp), so the wait would never end; not run: take the lock \
-                 only outside, or give --no-reenter to wait anyway"
+                "is held by a claim in RLOCK_CLAIM that cannot be used from here (another host, user or \
+                 container, or no room in /dev/shm and /tmp), so the wait would never end; take the lock \
+                 only outside, or pass --no-reenter to wait anyway"
                     .into()
             }
             Self::OwnJob => own_job(
@@ -55,20 +55,20 @@ impl Deadlock {
                  of its own before this step, and let sudo keep that variable",
             ),
             Self::OwnJobAsOtherUser => own_job(
-                "another user (sudo?) cannot adopt the claim, so lock either the job or this command, but not both",
+                "another user (sudo?) cannot use the claim, so lock either the job or this command, but not both",
             ),
             Self::OwnJobIsLaxer => {
                 own_job("this lock is stricter than the job's, so ask for it in the job's `acquire`")
             }
             Self::OwnJobAgain => {
-                "is held by this CI job itself, so the wait would never end; not run: leave this key out of the second \
+                "is held by this CI job itself, so the wait would never end; leave this key out of the second \
                  `acquire` or action, or release its claim first"
                     .into()
             }
-            Self::StoppedStep => "is held by this stopped step; not run: use an `if: always()` step".into(),
+            Self::StoppedStep => "is held by this stopped step; use an `if: always()` step".into(),
             Self::AcquiredAgain => {
                 "is already held by a claim in RLOCK_CLAIM, so a wait might never end; use that claim \
-                 (rlock run, rlock renew), or give --no-reenter to wait anyway"
+                 (rlock run, rlock renew), or pass --no-reenter to wait anyway"
                     .into()
             }
         }
@@ -77,7 +77,7 @@ impl Deadlock {
 
 fn own_job(advice: &str) -> String {
     format!(
-        "is held by this CI job itself, so the wait would never end; not run: {advice}, or give --no-reenter to wait \
+        "is held by this CI job itself, so the wait would never end; {advice}, or pass --no-reenter to wait \
          anyway"
     )
 }
@@ -145,21 +145,25 @@ pub enum ClaimNotice<'a> {
 }
 
 impl ClaimNotice<'_> {
-    /// Returns the message, which follows the key's name. `hint` says how to inspect the key.
+    pub(super) fn points_to_inspect(self) -> bool {
+        matches!(self, Self::NotRenewed { .. } | Self::Revoked(_))
+    }
+
+    /// Returns the message, which follows the key's name.
     #[expect(clippy::too_many_lines, reason = "a table with one arm per notice")]
-    pub(super) fn text(self, hint: &str) -> String {
+    pub(super) fn text(self) -> String {
         match self {
             Self::NotRenewed { store } => {
-                format!("not renewed: the claim has expired or was released in {store}; stop the work ({hint})")
+                format!("not renewed: the claim has expired or was released in {store}; stop the work")
             }
-            Self::Revoked(entry) => format!("not renewed: {}; stop the work and release ({hint})", revoked(entry)),
+            Self::Revoked(entry) => format!("not renewed: {}; stop the work and release", revoked(entry)),
             Self::NotShortened { left_ms, has_next } => format!(
                 "not shortened: the lease has {} left; to end it sooner, {}release this claim",
                 short_ms(left_ms),
                 if has_next { "queue another acquire with --next, and " } else { "" }
             ),
             Self::Cycle(waits) => format!(
-                "deadlock: {}; not run: nest the keys in sorted order, or take them in one run",
+                "deadlock: {}; nest the keys in sorted order, or take them in one run",
                 cycle_steps(waits, true)
             ),
             Self::PossibleCycle(waits) => format!(
@@ -167,7 +171,7 @@ impl ClaimNotice<'_> {
                  runs, and nest the keys in sorted order",
                 cycle_steps(waits, true)
             ),
-            Self::OtherStore { store } => format!("left alone: it was acquired in {store}; give that store as --url"),
+            Self::OtherStore { store } => format!("left alone: it was acquired in {store}; pass that store as --url"),
             Self::OtherKey => "left alone: the claim is for another key; pass it exactly as acquire printed it".into(),
             Self::OwnedByRun => {
                 "left alone: the claim belongs to an `rlock run` or `hold`, which renews and releases it; see \
@@ -175,30 +179,29 @@ impl ClaimNotice<'_> {
                     .into()
             }
             Self::InsideAdopter => {
-                "not released: an enclosing `rlock run` or `hold` has adopted the claim; release it when that ends"
-                    .into()
+                "not released: an enclosing `rlock run` or `hold` uses the claim; release it when that ends".into()
             }
             Self::InsideStoppedStep => "will be released when this stopped step has ended".into(),
             Self::LeftHeld(claims) => {
                 let release = suggestion::command("release", &[&claims.to_string()]);
                 format!("not acquired, but some keys may still be held; run: {release}")
             }
-            Self::Waiting => "waiting for the runs that adopted this claim, or one released with it, to end".into(),
+            Self::Waiting => "waiting for the runs that use this claim, or one released with it, to end".into(),
             Self::AdoptedElsewhere { who, left_ms } => format!(
-                "not released: a run has adopted the claim of {} and may still be running; release it on that host as \
+                "not released: a run has used the claim of {} and may still be running; release it on that host as \
                  that user, let it expire in {}, or use force-release --now if that run is dead",
                 who.shown(),
                 short_ms(left_ms)
             ),
             Self::InUse { by: Some(by) } => {
-                format!("not released: the claim is in use by {by}; release it later, or give a longer --wait")
+                format!("not released: the claim is in use by {by}; release it later, or pass a longer --wait")
             }
             Self::InUse { by: None } => {
-                "not released: one of the given claims is in use; release it later, or give a longer --wait".into()
+                "not released: one of the given claims is in use; release it later, or pass a longer --wait".into()
             }
             Self::NoRecord { store } => format!(
                 "nothing to release: {store} has no record of the claim; if it was acquired in another store or \
-                 database, give that as --url"
+                 database, pass that as --url"
             ),
             Self::Failed { subcommand, why } => format!("{subcommand} failed: {why}"),
             Self::OutsideJob(who) => format!(
@@ -207,10 +210,10 @@ impl ClaimNotice<'_> {
             ),
             Self::Expired(None) => {
                 format!(
-                    "the claim had expired, or was force-released or lost by the store, but no conflicting grant is on record; {LONGER}"
+                    "the claim had expired, or was force-released or lost by the store, but no conflicting grant is in the log; {LONGER}"
                 )
             }
-            Self::Expired(entry) => format!("{}; no conflicting grant is on record", revoked(entry)),
+            Self::Expired(entry) => format!("{}; no conflicting grant is in the log", revoked(entry)),
             Self::Untraced => format!(
                 "the claim had ended before this release, and the store no longer shows how; the work may have \
                  overlapped: unless the store has lost data, {LONGER}"
@@ -220,7 +223,7 @@ impl ClaimNotice<'_> {
     }
 }
 
-const LONGER: &str = "give acquire a longer --ttl, or renew between steps";
+const LONGER: &str = "pass acquire a longer --ttl, or renew between steps";
 
 fn revoked(entry: Option<&LogEntry>) -> String {
     let by = entry.and_then(revoked_by).map(|by| format!(", run {by}"));

@@ -6,7 +6,7 @@ use crate::child::remote_client;
 use crate::claim::{ClaimId, Owner};
 use crate::report::HolderView;
 use crate::report::failure::host;
-use crate::report::phrases::{MOST_SHOWN, NOT_RENEWING, and_more, inspect_hint, may_go_on, now_advice, ticked};
+use crate::report::phrases::{MOST_SHOWN, NOT_RENEWING, and_more, may_go_on, now_advice, ticked};
 use crate::report::related_keys::CAUTION;
 use crate::store::KeyStatus;
 use crate::text::{short, short_ms, shown};
@@ -94,33 +94,43 @@ pub enum ForceReleaseNotice<'a> {
 }
 
 impl ForceReleaseNotice<'_> {
+    pub(super) fn points_to_inspect(&self) -> bool {
+        matches!(
+            self,
+            Self::ForeignRemovedFirst { .. }
+                | Self::KeyRemoved { is_back: true, .. }
+                | Self::Changed
+                | Self::Interrupted { told: false }
+                | Self::StillHeld { .. }
+        )
+    }
+
     pub(super) fn text(&self, key: &str) -> String {
-        let hint = inspect_hint(key);
         let key = ticked(key);
         match *self {
             Self::NotHeld => format!("{key} was not held"),
             Self::Declined => format!("{key} was left alone"),
-            Self::OtherClaim { is } => format!("{key} is held by {is}, not by that claim; left alone"),
-            Self::Foreign { is, is_removable: false } => format!("{key} is held by {is}; left alone"),
+            Self::OtherClaim { is } => format!("left alone: {key} is held by {is}, not by that claim"),
+            Self::Foreign { is, is_removable: false } => format!("left alone: {key} is held by {is}"),
             Self::Foreign { is, .. } => {
                 format!(
-                    "{key} is held by {is}; left alone; if you know that it is a lock and its holder is gone, \
+                    "left alone: {key} is held by {is}; if you know that it is a lock and its holder is gone, \
                      --now removes it"
                 )
             }
             Self::Unremovable { is, ref by_hand } => {
                 let by_hand = by_hand.as_ref().map(|command| format!(" (to remove it: {command})")).unwrap_or_default();
-                format!("{key} is held by {is}, which rlock does not remove; left alone{by_hand}")
+                format!("left alone: {key} is held by {is}, which rlock does not remove{by_hand}")
             }
-            Self::ForeignRemoved { was } => format!("{key} was held by {was}; removed"),
-            Self::ForeignRemovedFirst { was } => format!("{key} was held by {was}; removed; {STILL_HELD} ({hint})"),
+            Self::ForeignRemoved { was } => format!("removed: {key} was held by {was}"),
+            Self::ForeignRemovedFirst { was } => format!("removed: {key} was held by {was}; {STILL_HELD}"),
             Self::KeyRemoved { was, may_be_data, ref further, is_back } => {
-                let back = if is_back { format!("; the key is in use again ({hint})") } else { String::new() };
-                removal(&key, was, may_be_data, further.as_deref()) + &back
+                let back = if is_back { "; the key is in use again" } else { "" };
+                removal(&key, was, may_be_data, further.as_deref()) + back
             }
-            Self::Changed => format!("{key} has changed since it was shown; left alone ({hint})"),
-            Self::WaiterRemoved(id) => format!("claim {id} waited for {key}; removed"),
-            Self::Revoked { left_ms } => format!("told to stop; its lease has {} left", short_ms(left_ms)),
+            Self::Changed => format!("left alone: {key} has changed since it was shown"),
+            Self::WaiterRemoved(id) => format!("removed: claim {id} waited for {key}"),
+            Self::Revoked { left_ms } => format!("asked to stop; its lease has {} left", short_ms(left_ms)),
             Self::Waiting { holder, waited, not_renewed } => waiting(&key, holder, waited) + overdue(not_renewed),
             Self::NotReleasedYet { holder, not_renewed } => not_released_yet(&key, holder) + overdue(not_renewed),
             Self::NowAdvice(holders) => now_advice(holders.iter().map(|holder| holder.who.clone())),
@@ -129,31 +139,33 @@ impl ForceReleaseNotice<'_> {
                  know that it has, --now frees the key"
             ),
             Self::Interrupted { told: true } => {
-                format!("stopped waiting; the holder of {key} has already been told to stop")
+                format!("stopped waiting; the holder of {key} has already been asked to stop")
             }
             Self::Interrupted { told: false } => {
-                format!("stopped waiting; whether the holder of {key} was told to stop is not known ({hint})")
+                format!("stopped waiting; whether the holder of {key} was asked to stop is not known")
             }
             Self::Passed { was, before, ref now, is_unconfirmed } => {
                 format!(
-                    "{key} was held by {was}; it {}{}",
+                    "released: {key} was held by {was}; it {}{}",
                     successor(before, now),
                     unstopped(before, now, is_unconfirmed)
                 )
             }
             Self::PassedAtOnce { was, may_run } => format!(
-                "{key} was held by {was}; freed at once{}",
+                "released: {key} was held by {was}; freed at once{}",
                 if may_run {
                     ", so two commands may run side by side until that command has stopped"
                 } else {
                     ", since no command was running"
                 }
             ),
-            Self::AcquiredPassedAtOnce { was } => format!("{key} was held by {was}; freed at once; {STEPS_GO_ON}"),
+            Self::AcquiredPassedAtOnce { was } => {
+                format!("released: {key} was held by {was}; freed at once; {STEPS_GO_ON}")
+            }
             Self::NotPassed { was } => {
                 format!("{key} is still held by {was}; wait for its lease to end; {}", now_advice([]))
             }
-            Self::StillHeld { was } => format!("{key} is still held by {was}; it was told to stop ({hint})"),
+            Self::StillHeld { was } => format!("{key} is still held by {was}; it was asked to stop"),
         }
     }
 }
@@ -184,7 +196,7 @@ fn successor(before: &[HolderView], status: &KeyStatus) -> String {
         ([next, more @ ..], _) => {
             let how =
                 if before.iter().any(|held| held.claim == next.id) { "is still held by" } else { "has passed to" };
-            format!("{how} {}{}", next.owner().shown(), and_more(more.len()))
+            format!("{how} {}{}", next.owner().without_pid().shown(), and_more(more.len()))
         }
         ([], Some(foreign)) => format!("is now {}", shown(&foreign.what, MOST_SHOWN)),
         ([], None) => "is free".into(),

@@ -5,12 +5,15 @@ use crate::job::once::OnceRecord;
 use crate::job::once::ambiguity::Ambiguity;
 use crate::job::once::attempt::{Objection, Rival, WallClocks};
 use crate::job::once::job::{LONGEST_NAME, StoredId};
+use crate::job::schedule::period::is_period;
 use crate::key::Key;
 use crate::report::job::options_of;
 use crate::report::phrases::brief_id;
 use crate::store::StoreError;
 use crate::suggestion::{self, key_options};
-use crate::text::{instant, short_ms, shown};
+use crate::text::{instant_in_seconds, short_ms, shown};
+
+const AGAIN: &str = "--again runs it anyway";
 
 /// A message about a run's `--once` ID.
 #[expect(missing_docs, reason = "each case is described by its text below")]
@@ -58,31 +61,42 @@ impl OnceNotice<'_> {
         }
     }
 
+    /// See [`super::Notice::hint`].
+    pub(super) fn hint(&self) -> Option<&'static str> {
+        matches!(*self, Self::AlreadyDone(record) | Self::DoneInView(record) if names_period(&record.id))
+            .then_some(AGAIN)
+    }
+
+    /// Whether the message says why the command has not started.
+    pub(super) fn is_not_run(&self) -> bool {
+        !matches!(self, Self::NotRecorded { .. } | Self::Awaited(_) | Self::RetryCannotSupersede | Self::RunsDespite(_))
+    }
+
     pub(super) fn text(&self) -> String {
-        let runs = |record: &OnceRecord| format!("{} is running under the same claim", ticked(&record.id));
+        let runs = |record: &OnceRecord| format!("{} is running under the same claim", named(&record.id));
         match *self {
-            Self::AlreadyDone(record) | Self::DoneInView(record) => {
-                format!("{}; not run (--again runs it anyway)", state(record))
-            }
+            Self::AlreadyDone(record) | Self::DoneInView(record) if names_period(&record.id) => state(record),
+            // The run may be a rollback in CI, whose log is all that anybody sees.
+            Self::AlreadyDone(record) | Self::DoneInView(record) => format!("{} ({AGAIN})", state(record)),
             Self::NotCaughtUp(record, why) => {
-                format!("the run of {} is skipped; {}", ticked(&record.id), why.join(", and "))
+                format!("{} is skipped; {}", named(&record.id), why.join(", and "))
             }
             Self::NoAttemptsLeft(record) | Self::NoAttemptsInView(record) => format!(
-                "{}; not run (to retry it, omit --attempts, or give --unset attempts if the config file has it)",
+                "{} (to retry it, omit --attempts, or pass --unset attempts if the config file has it)",
                 state(record)
             ),
             Self::Ambiguous(record, ambiguities) => {
-                format!("{}; not run, but {}", state(record), ambiguities.join(", and "))
+                format!("{}, but {}", state(record), ambiguities.join(", and "))
             }
             Self::Objected(objection, keys) => objection.text(keys),
             Self::RunsDespite(ambiguity) => format!("the command runs, but {ambiguity}"),
             Self::NotRecorded { id, why } => {
-                format!("the command exited with 0, but {} {}; it may run again", ticked(id), why.text())
+                format!("the command exited with 0, but {} {}; it may run again", named(id), why.text())
             }
-            Self::Awaited(record) => format!("{}; waiting for its result", runs(record)),
-            Self::StillRuns(record) => format!("{}; not run (a longer --wait awaits its result)", runs(record)),
+            Self::Awaited(record) => format!("waiting for its result: {}", runs(record)),
+            Self::StillRuns(record) => format!("{} (a longer --wait awaits its result)", runs(record)),
             Self::RetryCannotSupersede => "--supersede has no effect, since the run has waited for an earlier attempt \
-                                           at its ID; give the build's number, as in --supersede=42"
+                                           at its ID; pass the build's number, as in --supersede=42"
                 .into(),
         }
     }
@@ -92,6 +106,15 @@ fn ticked(stored_id: &str) -> String {
     format!("`{}`", brief_id(StoredId::parse(stored_id)))
 }
 
+fn names_period(stored_id: &str) -> bool {
+    is_period(StoredId::parse(stored_id).id)
+}
+
+/// An ID with its noun, since a bare one reads like the name of a program.
+fn named(stored_id: &str) -> String {
+    format!("{} {}", if names_period(stored_id) { "period" } else { "ID" }, ticked(stored_id))
+}
+
 fn state(record: &OnceRecord) -> String {
     let what = match record.attempts {
         _ if record.is_closed() => "was skipped for a new schedule".into(),
@@ -99,7 +122,7 @@ fn state(record: &OnceRecord) -> String {
         1 => "has no success after 1 attempt, the last".into(),
         count => format!("has no success after {count} attempts, the last"),
     };
-    format!("{} {what} on {} at {}", ticked(&record.id), shown(&record.host, 64), instant(record.at_ms))
+    format!("{} {what} on {} at {}", named(&record.id), shown(&record.host, 64), instant_in_seconds(record.at_ms))
 }
 
 impl Ambiguity {
@@ -113,15 +136,14 @@ impl Ambiguity {
     /// of its own.
     pub(crate) fn text(&self) -> String {
         // Advise `--name` only for a different job: under a new name no ID is done, so the same job would repeat.
-        let advice = "if this is the same job, change nothing; if it is a different job, give it --name NAME";
+        let advice = "only if this is a different job, pass --name NAME";
         match self {
             Self::OtherProgram(cmd) => format!("`{}` made that record ({advice})", shown(cmd, LONGEST_NAME)),
             Self::OtherArguments(cmd) => {
                 format!("`{}` made that record with another command line ({advice})", shown(cmd, LONGEST_NAME))
             }
             Self::NotCaughtUp(next) => format!(
-                "a cron expression that is new to the job does not catch up, so it next runs at {} (to run it now, \
-                 start its usual command with --again)",
+                "a new cron expression does not catch up, so it next runs at {} (to run it now, repeat it with --again)",
                 next.strftime("%F %R %Z")
             ),
             Self::Moved(next) => format!(
@@ -135,15 +157,12 @@ impl Ambiguity {
                 "that was before the job had a --name (if this is a different job, pass --again this once)".into()
             }
             Self::DoneByFormerLine(id) => {
-                format!(
-                    "that was for {}, under the job's earlier schedule or name (--again runs it anyway)",
-                    ticked(id)
-                )
+                format!("that was for {}, under the job's earlier schedule or name ({AGAIN})", named(id))
             }
             Self::NotCounted(id) => format!(
                 "under a new schedule; it last succeeded for {} of another schedule (if you have edited the schedule, \
                  change nothing; if these are two jobs, give each its own --name; see: man rlock-once, Naming a job)",
-                ticked(id)
+                named(id)
             ),
             Self::OtherPeriod(text) | Self::Setting(text) => text.clone(),
             Self::OuterAgain => "the run around it has --again (to run this too, add ${RLOCK_AGAIN:+--again})".into(),
@@ -157,13 +176,13 @@ impl Ambiguity {
 
 impl Objection {
     fn text(&self, keys: &[Key]) -> String {
-        let advice = "not run; correct the wrong clock, or pass --again to run it anyway";
+        let advice = "correct the wrong clock, or pass --again to run it anyway";
         match self {
             Self::TakenId(rival @ Rival { record, .. }) => {
                 let keys = key_options(&keys.iter().map(Key::as_str).collect::<Vec<_>>());
                 let run = format!("run {keys} {}", options_of(None, StoredId::parse(&record.id).id));
                 format!(
-                    "{}, but by {}; not run; if this is a different job, pass --name NAME, and if it is the same, \
+                    "{}, but by {}; if this is a different job, pass --name NAME, and if it is the same, \
                      mark the ID with: {} --again -- true",
                     state(record),
                     rival.text(),
@@ -171,18 +190,18 @@ impl Objection {
                 )
             }
             Self::TakenPeriod(rival) => format!(
-                "{} has again taken the period {} from this job; not run; if they are two jobs, pass --name NAME, and \
+                "{} has again taken the period {} from this job; if they are two jobs, pass --name NAME, and \
                  if they are one job, it needs the same name on every host (see: man rlock-once, Naming a job)",
                 rival.text(),
                 ticked(&rival.record.id)
             ),
             Self::OtherPeriod(WallClocks { host_ms, store_ms }) => format!(
                 "this host's clock says {}, but the store's says {}, which is in another period; {advice}",
-                instant(*host_ms),
-                instant(*store_ms)
+                instant_in_seconds(*host_ms),
+                instant_in_seconds(*store_ms)
             ),
             Self::DatedAhead(record, WallClocks { store_ms, .. }) => {
-                format!("{}, but it is only {} now; {advice}", state(record), instant(*store_ms))
+                format!("{}, but it is only {} now; {advice}", state(record), instant_in_seconds(*store_ms))
             }
         }
     }
@@ -198,7 +217,7 @@ impl Rival {
 impl NotRecorded<'_> {
     fn text(self) -> String {
         let why = match self {
-            Self::Stopped => "it was told to stop",
+            Self::Stopped => "a signal has interrupted it",
             Self::NotHeld => "its lock was not held to the end",
             Self::Overtaken => "another attempt has begun meanwhile",
             Self::Unconfirmed(error) => return format!("is not known to be recorded as done ({error})"),

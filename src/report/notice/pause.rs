@@ -24,8 +24,7 @@ pub enum PauseNotice<'a> {
 }
 
 impl PauseNotice<'_> {
-    /// Returns the message. `hint` says how to inspect the key.
-    pub(super) fn text(self, hint: &str) -> String {
+    pub(super) fn text(self) -> String {
         match self {
             Self::Paused { at_most, error } => format!(
                 "paused: not renewed in time ({}); the command waits up to {} for the lease",
@@ -34,7 +33,7 @@ impl PauseNotice<'_> {
             ),
             Self::Resumed(length) => format!("resumed after a pause of {}: the lease is renewed", short(length)),
             Self::Expired { at_most, error } => format!(
-                "the lease is lost: not renewed within --pause-at-most {} ({}); killing the command ({hint})",
+                "the lease is lost: not renewed within --pause-at-most {} ({}); killing the command",
                 short(at_most),
                 error.unwrap_or(STARVED)
             ),
@@ -55,7 +54,7 @@ impl PauseNotice<'_> {
             Self::Suspended(left) => suspended(left, "another run may take it, and the command may be killed"),
             Self::Overran => "--max-runtime has expired during a pause; the command is killed".into(),
             Self::Overtaken => {
-                format!("the lease is lost: another run held the key during the pause; killing the command ({hint})")
+                "the lease is lost: another run held the key during the pause; killing the command".into()
             }
             Self::Found(run) => format!("paused on this host: {}", run.line()),
         }

@@ -7,14 +7,15 @@ use crate::child::BackgroundProcess;
 use crate::job::LogEntry;
 use crate::lock::inherited::ClaimList;
 use crate::lock::lease::{Loss, OnLost};
-use crate::report::phrases::{MOST_NAMED, STARVED, forced, held_by, may_go_on, revoked_by, suspended};
+use crate::report::phrases::{MOST_NAMED, STARVED, forced, held_by, inspect_hint, may_go_on, revoked_by, suspended};
 use crate::settings::RunSettings;
 use crate::store::KeyStatus;
 use crate::text::{instant, short, shown};
 use crate::{signal, suggestion, timing};
 
 const NOT_KEPT: &str = "not kept as --hold-at-least asks";
-const NOT_EXPECTED: &str = "this run does not count for --expect: its claim is adopted; give --expect to the outer run";
+const NOT_EXPECTED: &str =
+    "this run does not count for --expect, since it uses an outer lock; pass --expect to the outer run";
 const OR_PAUSE: &str = ", or --on-lost pause, which can resume the command (see: man rlock-fencing, Pausing)";
 const TO_LEAVE: &str = "to let it run without the lock, start it with setsid -f, or pass --leave-running";
 
@@ -81,51 +82,84 @@ impl RunNotice<'_> {
         format!("rlock stopped {}, which the command had left running", named(worker))
     }
 
-    /// Returns the message. `hint` says how to inspect the key.
+    /// See [`super::Notice::hint`].
+    pub(super) fn hint(self, key: &str) -> Option<String> {
+        match self {
+            Self::Removed
+            | Self::RemovedBy(_)
+            | Self::Lost { .. }
+            | Self::ClaimEnded
+            | Self::LeftToAdopter
+            | Self::WasNotHeld { .. }
+            | Self::NotReleasedInOutage { .. }
+            | Self::Pause(PauseNotice::Expired { .. } | PauseNotice::Overtaken) => Some(inspect_hint(key)),
+            Self::LostTooOften { .. } => Some(format!("see: {}", suggestion::command("doctor", &[]))),
+            Self::WorkerAwaited { has_failed: false, .. } => Some(TO_LEAVE.into()),
+            Self::AtRisk { .. } => Some("a longer --ttl survives longer outages".into()),
+            _ => None,
+        }
+    }
+
+    /// Whether the message says why the command has not started.
+    pub(super) fn is_not_run(self) -> bool {
+        matches!(
+            self,
+            Self::Removed
+                | Self::RemovedBy(_)
+                | Self::Lost { on_lost: None, .. }
+                | Self::LostTooOften { on_lost: None }
+                | Self::ClaimEnded
+                | Self::KeeperGone { is_spawned: false }
+                | Self::ThreadGone { is_held: false }
+                | Self::ParentDied(None)
+                | Self::JobEnded(None)
+                | Self::CallerEnded
+        )
+    }
+
     #[expect(clippy::too_many_lines, reason = "a table with one arm per notice")]
-    pub(super) fn text(self, hint: &str) -> String {
+    pub(super) fn text(self) -> String {
         match self {
             Self::Delayed(delay) => format!("asking for the lock in {} (--jitter)", short(delay)),
-            Self::Removed => removed(None, hint),
-            Self::RemovedBy(entry) => removed(revoked_by(entry), hint),
+            Self::Removed => removed(None),
+            Self::RemovedBy(entry) => removed(revoked_by(entry)),
             Self::Obtained(waited) => format!("obtained after {}", short(waited)),
             Self::NotRenewed(error) => format!("a renewal failed: {error}"),
             Self::Restored => "the store had lost the lock, and it was taken again with its token".into(),
             Self::ClockJumped { store, ms } => clock_jumped(store, ms),
             Self::AtRisk { silent, left, error, on_lost } => at_risk(silent, left, error, on_lost),
             Self::Lost { loss, error, look, on_lost } => {
-                let then = on_lost.map_or("not run", consequence);
-                format!("the lease is lost: {}; {then} ({hint})", cause(loss, error, look))
+                format!("the lease is lost: {}{}", cause(loss, error, look), consequence(on_lost))
             }
             Self::LostTooOften { on_lost } => lost_too_often(on_lost),
-            Self::ClaimEnded => format!(
-                "the lease is lost: the claim in RLOCK_CLAIM has ended; not run; to take a new lock, although others \
-                 may have held it meanwhile, pass --no-reenter ({hint})"
-            ),
+            Self::ClaimEnded => "the lease is lost: the claim in RLOCK_CLAIM has ended; to take a new lock, although \
+                                 others may have held it meanwhile, pass --no-reenter"
+                .into(),
             Self::Suspended(left) => suspended(left, "the command will be stopped"),
             Self::SuspendedUnguarded(left) => suspended(left, "the command will go on without it (--on-lost warn)"),
             Self::SuspendedHolding => "suspended; the lock stays held, so other runs wait".into(),
-            Self::Pause(notice) => notice.text(hint),
+            Self::Pause(notice) => notice.text(),
             Self::Overran(run) => overran(run),
             Self::KeeperGone { is_spawned } => keeper_gone(is_spawned),
-            Self::ThreadGone { is_held: false } => "rlock can no longer ask for the lock; not run".into(),
+            Self::ThreadGone { is_held: false } => "rlock can no longer ask for the lock".into(),
             Self::ThreadGone { is_held: true } => {
                 "rlock can no longer renew the lease; the command will be stopped before the lease expires".into()
             }
             Self::KilledLate(by) => killed_late(by),
             Self::KilledLateUnpaused(by) => killed_late(by) + OR_PAUSE,
             Self::Outlived(pids) => outlived(pids),
-            Self::AdopterCannotKeep => format!("{NOT_KEPT}: the claim is adopted; give that option to the outer run"),
-            Self::AdopterCannotSupersede => "--supersede has no effect, so older builds may still follow: the \
-                                             claim is adopted; give the build's number, as in --supersede=42"
+            Self::AdopterCannotKeep => {
+                format!("{NOT_KEPT}, since this run uses an outer lock; pass that option to the outer run")
+            }
+            Self::AdopterCannotSupersede => "--supersede has no effect, so older builds may still follow: this run \
+                                             uses an outer lock; pass the build's number, as in --supersede=42"
                 .into(),
             Self::AdoptersStopped(number) => {
                 format!("{} stops the nested runs that outlived the command", signal::name(number))
             }
-            Self::LeftToAdopter => format!(
-                "not released: a run outside this command has adopted the claim; the lease expires after that run \
-                 ({hint})"
-            ),
+            Self::LeftToAdopter => {
+                "not released: a run outside this command still uses the claim; the lease expires after that run".into()
+            }
             Self::HoldingTree(count) => format!("the command has exited; waiting for {count} of its processes"),
             Self::CountsAsZero(code) => format!("the command exited with {code}, which counts as 0 (--success-codes)"),
             Self::TreeStopped(number) => tree_stopped(number),
@@ -147,11 +181,11 @@ impl RunNotice<'_> {
             Self::CallerEnded => CALLER_ENDED.into(),
             Self::HeldByOwnJob => HELD_BY_OWN_JOB.into(),
             Self::Kept { until_ms } => format!("kept until {}, as --hold-at-least asks", instant(until_ms)),
-            Self::WasNotHeld { keep } => was_not_held(keep, hint),
+            Self::WasNotHeld { keep } => was_not_held(keep),
             Self::NotReleased { keep, error, left } => {
                 format!("{} the lease expires within {}", not_released(keep, error), rounded_up(left))
             }
-            Self::NotReleasedInOutage { keep, error, blocks } => not_released_in_outage(keep, error, blocks, hint),
+            Self::NotReleasedInOutage { keep, error, blocks } => not_released_in_outage(keep, error, blocks),
             Self::MayStayHeld { claims, ttl, after_outage } => may_stay_held(claims, ttl, after_outage),
         }
     }
@@ -174,7 +208,7 @@ fn worker_awaited(worker: Option<&BackgroundProcess>, has_failed: bool) -> Strin
         let most = short(timing::WORK_AFTER_FAILURE);
         format!("{} still runs after the command has failed, and has {most} to end; {TO_LEAVE}", named(worker))
     } else {
-        format!("{}, so the lock stays held; {TO_LEAVE}", RunNotice::kept_open_by(worker))
+        format!("the lock stays held: the command has left {} running (see --leave-running)", named(worker))
     }
 }
 
@@ -203,11 +237,10 @@ fn outlived(pids: &[i32]) -> String {
     }
 }
 
-fn removed(by: Option<String>, hint: &str) -> String {
-    let what = by.map_or("somebody removed this run from the queue (force-release)".into(), |by| {
+fn removed(by: Option<String>) -> String {
+    by.map_or("somebody removed this run from the queue (force-release)".into(), |by| {
         format!("force-release removed this run from the queue, run {by}")
-    });
-    format!("{what}; not run ({hint})")
+    })
 }
 
 fn at_risk(silent: Duration, left: Duration, error: Option<&str>, on_lost: OnLost) -> String {
@@ -218,34 +251,26 @@ fn at_risk(silent: Duration, left: Duration, error: Option<&str>, on_lost: OnLos
         OnLost::Kill => "rlock will kill the command",
         OnLost::Warn => "the command will lose the lock",
     };
-    format!(
-        "not renewed for {} ({why}); {then} in {} unless the store answers; a longer --ttl survives longer outages",
-        short(silent),
-        short(left)
-    )
+    format!("not renewed for {} ({why}); {then} in {} unless the store answers", short(silent), short(left))
 }
 
 fn keeper_gone(is_spawned: bool) -> String {
-    let then = if is_spawned { "the command is killed with it" } else { "not run, run it again" };
+    let then = if is_spawned { "the command is killed with it" } else { "run it again" };
     format!("the keeper, the process that guards the command, was killed; {then}")
 }
 
 fn lost_too_often(on_lost: Option<OnLost>) -> String {
     let why = "the store keeps losing the lock, so another run may be taking turns with this one";
     let causes = "somebody deleted it, or the server restarted, failed over or evicted it";
-    let then = on_lost.map_or("not run", consequence);
-    format!("the lease is given up: {why}; {then}; {causes} (see: {})", suggestion::command("doctor", &[]))
+    format!("the lease is given up: {why}{}; {causes}", consequence(on_lost))
 }
 
 fn overran(run: &RunSettings) -> String {
     let most = short(run.max_runtime.unwrap_or_default());
     let kill_delay = short(run.kill_delay);
     let signal = signal::name(run.signal);
-    let then = if run.signal == libc::SIGKILL { String::new() } else { format!(", then KILL after {kill_delay}") };
-    format!(
-        "the command has run for {most} (--max-runtime) and is out of time; stopping it with {signal}{then}; raise \
-         that limit if it needs longer"
-    )
+    let then = if run.signal == libc::SIGKILL { String::new() } else { format!(", KILL in {kill_delay}") };
+    format!("stopping the command after {most} (--max-runtime): {signal} now{then}")
 }
 
 /// Formats an upper bound, rounded up to whole seconds. [`short`] would round it down.
@@ -253,8 +278,8 @@ fn rounded_up(bound: Duration) -> humantime::FormattedDuration {
     humantime::format_duration(Duration::from_secs(bound.as_secs() + u64::from(bound.subsec_nanos() > 0)))
 }
 
-fn not_released_in_outage(keep: bool, error: &str, blocks: Duration, hint: &str) -> String {
-    format!("{} the key stays blocked for up to {} ({hint})", not_released(keep, error), after_recovery(blocks))
+fn not_released_in_outage(keep: bool, error: &str, blocks: Duration) -> String {
+    format!("{} the key stays blocked for up to {}", not_released(keep, error), after_recovery(blocks))
 }
 
 fn may_stay_held(claims: &ClaimList, ttl: Duration, after_outage: Option<Duration>) -> String {
@@ -284,29 +309,29 @@ fn cause(loss: Loss, error: Option<&str>, status: &KeyStatus) -> String {
     }
 }
 
-fn consequence(on_lost: OnLost) -> &'static str {
+fn consequence(on_lost: Option<OnLost>) -> &'static str {
     match on_lost {
-        OnLost::Terminate => "stopping the command",
-        OnLost::Pause(_) => "pausing the command",
-        OnLost::Kill => "killing the command",
-        OnLost::Warn => "the command runs on without it (--on-lost warn)",
+        None => "",
+        Some(OnLost::Terminate) => "; stopping the command",
+        Some(OnLost::Pause(_)) => "; pausing the command",
+        Some(OnLost::Kill) => "; killing the command",
+        Some(OnLost::Warn) => "; the command runs on without it (--on-lost warn)",
     }
 }
 
-fn was_not_held(keep: bool, hint: &str) -> String {
+fn was_not_held(keep: bool) -> String {
     let also = if keep { format!(", and it is {NOT_KEPT}") } else { String::new() };
-    format!("the lock was no longer held at its release; another may have run{also} ({hint})")
+    format!("the lock was no longer held at its release; another may have run{also}")
 }
 
-const CALLER_ENDED: &str = "the CI job's command that started rlock has ended; not run; if that was no \
+const CALLER_ENDED: &str = "the CI job's command that started rlock has ended; if that was no \
                             cancel, put nohup directly before rlock";
 const HELD_BY_OWN_JOB: &str =
     "this CI job itself has the lock, but its claim is not in RLOCK_CLAIM (see: man rlock-ci, A job's own lock)";
 const PARENT_DIED: &str = "the process that started rlock has died (--die-with-parent)";
 
 fn stopped_because(cause: &str, signal: Option<i32>) -> String {
-    let then = signal.map_or("not run".into(), |number| format!("the command gets {}", signal::name(number)));
-    format!("{cause}; {then}")
+    signal.map_or(cause.into(), |number| format!("{cause}; the command gets {}", signal::name(number)))
 }
 
 fn clock_jumped(store: &str, ms: i64) -> String {

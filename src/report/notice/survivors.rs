@@ -12,11 +12,11 @@ pub(super) fn cannot_stop(survivors: &[Survivor]) -> String {
     let named: Vec<String> = survivors.iter().take(MOST_NAMED).map(process).collect();
     let then =
         if survivors.iter().any(|survivor| survivor.why == SurvivalReason::NotPermitted) { NEXT_TIME } else { "" };
-    format!("cannot stop {}{}; stop it by hand{then}", named.join(", "), and_more(survivors.len() - named.len()))
+    format!("cannot stop {}{}; stop it manually{then}", named.join(", "), and_more(survivors.len() - named.len()))
 }
 
 pub(super) fn not_forwarded(number: i32, to: &Survivor) -> String {
-    format!("{} cannot be passed on to {}; signal it by hand{NEXT_TIME}", signal::name(number), process(to))
+    format!("{} cannot be passed on to {}; signal it manually{NEXT_TIME}", signal::name(number), process(to))
 }
 
 fn process(survivor: &Survivor) -> String {

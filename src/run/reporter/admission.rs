@@ -130,8 +130,11 @@ impl Reporter {
     pub(in crate::run) fn undecided(&mut self, context: &RunContext<'_>, last: &StoreError, after: Duration) {
         self.progress.end();
         let advice = context.settings.store.url.advice(last);
-        let notice =
-            if last.is_transient() { Notice::StoreTimedOut { last, after, advice } } else { Notice::StoreFailed(last) };
+        let notice = if last.is_transient() {
+            Notice::StoreTimedOut { last, after, advice }
+        } else {
+            Notice::StoreRefused(last)
+        };
         self.explain_with(&notice);
     }
 

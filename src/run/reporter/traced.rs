@@ -1,7 +1,7 @@
 //! The trace of what a run decides. The requests to the store are traced where they are sent.
 
 use super::Reporter;
-use crate::exit::ExitKind;
+use crate::exit::{ExitKind, NOT_RUN};
 use crate::job::once::job::StoredId;
 use crate::lock::message::AcquireFailure;
 use crate::run::context::RunContext;
@@ -48,7 +48,9 @@ impl Reporter {
             (ExitKind::NotFound | ExitKind::CannotRun, _) => {
                 trace::step(|| "not run: the command was not found, or cannot be executed".into());
             }
-            (_, Some(why)) if !context.state.is_spawned() => trace::step(|| format!("not run: {}", trace::cause(why))),
+            (_, Some(why)) if !context.state.is_spawned() => {
+                trace::step(|| format!("{NOT_RUN}{}", trace::cause(why.trim_start_matches(NOT_RUN))));
+            }
             _ => {}
         }
     }

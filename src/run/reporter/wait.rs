@@ -178,7 +178,7 @@ impl Reporter {
                 let advice = context.settings.store.url.advice(&last).filter(|_| queue == BusyIn::Store);
                 self.explain_with(&Notice::StoreTimedOut { last: &last, after, advice });
             }
-            AcquireFailure::Failed(error) => self.explain_with(&Notice::StoreFailed(&error)),
+            AcquireFailure::Failed(error) => self.explain_with(&Notice::StoreRefused(&error)),
         }
     }
 

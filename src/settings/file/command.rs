@@ -12,7 +12,7 @@ use crate::store::glob;
 pub(super) fn read(name: &str, value: &DeValue<'_>) -> Result<Command, String> {
     if glob::literal(name).is_none() {
         return Err(
-            "`command` belongs to one key, but this table's name is a pattern; put it in the key's own table, \
+            "`command` belongs to one key, but this section's name is a pattern; put it in the key's own section, \
                     and escape any *, ? or [ of that key, as in [keys.'job\\[1]']"
                 .into(),
         );
@@ -23,7 +23,7 @@ pub(super) fn read(name: &str, value: &DeValue<'_>) -> Result<Command, String> {
         DeValue::Array(words) => words.iter().map(|word| word.get_ref().as_str()).collect(),
         _ => None,
     };
-    let words = words.ok_or_else(|| wrong("must be a list of strings, or a shell line in quotes"))?;
+    let words = words.ok_or_else(|| wrong("must be a list of strings, or a shell command in quotes"))?;
     if words.first().is_none_or(|first| first.trim().is_empty()) {
         return Err(wrong("names no program"));
     }

@@ -16,7 +16,7 @@ use crate::settings::table::{self, Kind, PER_RUN, SETTINGS, SettingScope, Settin
 use crate::store::glob;
 use crate::text::{abridged, lookalike};
 
-const MISNAMED: &str = "a table is named by a key or a glob in quotes, as in [keys.\"job:backup\"]";
+const MISNAMED: &str = "a section is named by a key or a glob in quotes, as in [keys.\"job:backup\"]";
 
 /// The top level, and the tables in the order of the file.
 type Sections = (Section, Vec<(Key, Section)>);
@@ -95,7 +95,7 @@ impl ConfigReader {
         }
         let is_on = |name: &&str| section.values().get(name).is_some_and(Value::is_on);
         if let [one, other, ..] = WAITING.into_iter().filter(is_on).collect::<Vec<_>>()[..] {
-            let why = format!("this table has both `{one}` and `{other}`; keep one");
+            let why = format!("this section has both `{one}` and `{other}`; keep one");
             section.add(Mistake::new(&self.path, line, IntendedSetting::Job, &why));
         }
         match name {
@@ -135,7 +135,7 @@ impl ConfigReader {
             };
             match table::named(name).ok_or_else(|| unknown(name, level)).and_then(read) {
                 Ok(value) if section.values().contains_key(value.setting().name()) => {
-                    let why = format!("this table has `{}` in two spellings; keep one", value.setting().name());
+                    let why = format!("this section has `{}` in two spellings; keep one", value.setting().name());
                     section.add(Mistake::new(&self.path, line, IntendedSetting::Setting(value.setting()), &why));
                 }
                 Ok(value) => section.set(value),
@@ -169,7 +169,7 @@ fn guess_intent(name: &str, value: &DeValue<'_>, level: SectionLevel) -> Intende
 
 fn unknown(name: &str, level: SectionLevel) -> String {
     if PER_RUN.contains(&name) {
-        return format!("`{name}` differs between the runs on a key; give --{name} on the command line");
+        return format!("`{name}` differs between the runs on a key; pass --{name} on the command line");
     }
     // Print only a plain name. Anything else may be a URL with a password.
     let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_ ".contains(&byte));
@@ -180,9 +180,9 @@ fn unknown(name: &str, level: SectionLevel) -> String {
         return format!("unknown setting{shown}; write `{}`{place}", setting.name());
     }
     let (intro, known): (_, Vec<_>) = if level == SectionLevel::Top {
-        ("the file takes tables such as [keys.\"KEY\"], and", table::file_keys().map(|(name, _)| name).collect())
+        ("the file takes sections such as [keys.\"KEY\"], and", table::file_keys().map(|(name, _)| name).collect())
     } else {
-        ("a table takes", SETTINGS.iter().filter(|it| it.scope() != SettingScope::Top).map(|it| it.name()).collect())
+        ("a section takes", SETTINGS.iter().filter(|it| it.scope() != SettingScope::Top).map(|it| it.name()).collect())
     };
     format!("unknown setting{shown}; {intro} these long options: {}", known.join(", "))
 }
@@ -190,10 +190,10 @@ fn unknown(name: &str, level: SectionLevel) -> String {
 fn misplaced(setting: &SettingSpec, level: SectionLevel) -> Option<&'static str> {
     match (setting.scope(), level) {
         (SettingScope::Table, SectionLevel::Top) => {
-            Some("belongs to one job; put it in that job's table, below [keys.\"KEY\"]")
+            Some("belongs to one job; put it in that job's section, below [keys.\"KEY\"]")
         }
         (SettingScope::Top, SectionLevel::Glob | SectionLevel::Key) => {
-            Some("cannot be chosen by key; put it at the top, above the first table")
+            Some("cannot be chosen by key; put it at the top, above the first section")
         }
         _ => None,
     }

@@ -104,7 +104,7 @@ fn remedy(line: &str, subject: Option<&SettingSpec>, why: &str) -> String {
     let example = match subject {
         Some(setting) => format!("at `{}`: write{once}, for example: {}", setting.name(), setting.example()),
         None if line.trim_start().starts_with("[keys") => {
-            "give each table once, with its key in quotes: [keys.\"job:backup\"]".into()
+            "write each section once, with its key in quotes: [keys.\"job:backup\"]".into()
         }
         None => "a line is a key and a value, for example: url = \"redis://db1\"".into(),
     };

@@ -244,7 +244,7 @@ impl Client {
                 config("this Consul restricts names: use only letters, digits and -_./ in the key, as in job/backup")
             }
             _ if text.contains("Invalid Session TTL") => {
-                config("give a longer --ttl, and that minimum as ?session-ttl-min= in the URL")
+                config("pass a longer --ttl, and that minimum as ?session-ttl-min= in the URL")
             }
             _ if text.contains("Missing node registration") && name.node.is_some() => {
                 config("register the URL's node in the catalog (see: man rlock-consul)")

@@ -324,7 +324,7 @@ impl Client {
             _ if rejection.wants_login() && self.auth_token.as_deref() == Some("") => {
                 let hint = policy::login_hint(&self.options);
                 Refused.error(format!(
-                    "{name} wants a login; give a --password-file and a user as etcd://user@host, or set ETCDCTL_USER \
+                    "{name} wants a login; pass a --password-file and a user as etcd://user@host, or set ETCDCTL_USER \
                      and ETCDCTL_PASSWORD{hint}"
                 ))
             }

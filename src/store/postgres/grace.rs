@@ -61,7 +61,7 @@ impl Postgres {
         let name = &self.client.url;
         let first = format!("so holders get to reclaim their locks first, for another {}", short(left));
         let error = if is_restored {
-            let hint = "if no job can be running, give --recovery-grace 0";
+            let hint = "if no job can be running, pass --recovery-grace 0";
             Unavailable.error(format!("{name}: rlock's tables have been restored or replaced, {first} ({hint})"))
         } else if grace == self.grace_with_past {
             policy::in_grace_with_hint(name, left, "see --recovery-grace")

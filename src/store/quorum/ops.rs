@@ -118,7 +118,7 @@ impl Quorum {
         let mut reasons = vec![(MissingFeature::Permits, permits.into())];
         if let Some(most) = self.url.max_ttl.map(short) {
             let why = format!("leases over {most} are not supported, since a restarted server sits out only that long");
-            let advice = "give a shorter --ttl, or raise ?quorum-max-ttl= in the URL on every host";
+            let advice = "pass a shorter --ttl, or raise ?quorum-max-ttl= in the URL on every host";
             reasons.push((MissingFeature::LongTtl, format!("{why}; {advice}")));
         }
         reasons

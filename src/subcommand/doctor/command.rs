@@ -24,7 +24,7 @@ pub(super) fn findings(settings: &Settings, key: &Key) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Some(refusal) = &run.refusal {
         let what = "the key's command would be refused";
-        findings.push(Finding::problem(PROGRAM, what, "its runs exit 64", refusal.in_full().to_string()));
+        findings.push(Finding::problem(PROGRAM, what, "its runs exit 64", refusal.without_verdict()));
     }
     if let Err(error) = find_program(&run).and_then(|program| program.check_line().and(program.check_interpreter())) {
         let what = "the key's command cannot be started";

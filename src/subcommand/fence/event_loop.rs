@@ -257,7 +257,7 @@ impl<'a> FenceLoop<'a> {
 }
 
 fn keeper_died(consequence: &str) -> Error {
-    ExitKind::Software.error(format!("the process that guards the command has died; {consequence}"))
+    ExitKind::Software.error(format!("{consequence}: the process that guards the command has died"))
 }
 
 /// Sleeps for `timeout`, or until a signal arrives.

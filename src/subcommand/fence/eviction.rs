@@ -43,7 +43,7 @@ pub(super) fn higher_than(token: u64, state: impl AsFd) -> Option<i64> {
 pub(super) fn offset_of(token: u64, wait: Option<Duration>) -> Result<i64, Error> {
     // Reject a short wait, which could stop the earlier command and then time out without running the new one.
     if wait.is_some_and(|wait| wait < STOP_TIMEOUT + Duration::from_secs(1)) {
-        return Err(ExitKind::Usage.error("--evict must wait until the earlier command is dead; give -w 7s or more"));
+        return Err(ExitKind::Usage.error("--evict must wait until the earlier command is dead; pass -w 7s or more"));
     }
     let too_high =
         || ExitKind::Usage.error(format!("--evict takes tokens up to {GREATEST_TOKEN}; give the holder's RLOCK_TOKEN"));
@@ -62,12 +62,12 @@ pub(super) struct Eviction {
 
 impl Eviction {
     pub(super) fn begin(state: &FenceStateFile<'_>, offset: i64) -> Result<Self, Error> {
-        let failed = |error| ExitKind::Os.error(format!("cannot evict on {}: {error}; not run", state.name()));
+        let failed = |error| ExitKind::Os.error(format!("not run: cannot evict on {}: {error}", state.name()));
         let lock = Descriptor::own(state.descriptor()).reopen().map_err(failed)?.into();
         if let Ok(Some(kind)) = fs::shared_file_system(&lock)
             && WITHOUT_REAL_FLOCK.contains(&kind.as_str())
         {
-            let why = format!("--evict does not work on {kind}; not run: keep {} on a local disk", state.name());
+            let why = format!("not run: --evict does not work on {kind}; keep {} on a local disk", state.name());
             return Err(ExitKind::Usage.error(why));
         }
         byte_locks::lock(&lock, offset).map_err(|errno| failed(errno.into()))?;

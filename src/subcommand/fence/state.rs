@@ -58,13 +58,13 @@ impl<'a> FenceStateFile<'a> {
         match self.recorded()? {
             // The recorded token only grows, so a refusal does not need the lock.
             Some(seen) if token < seen => Err(ExitKind::Stale.error(format!(
-                "token {token} is too old: {name} has seen {seen}, so the lock has passed to another holder; not run"
+                "not run: token {token} is too old: {name} has seen {seen}, so the lock has passed to another holder"
             ))),
             _ if !is_locked => Ok(false),
             // Write an equal token too: its first writer may have died before the sync.
             Some(_) => self.record(token).map(|()| true),
             None => Err(ExitKind::Config.error(format!(
-                "{name} is damaged or is not a state file; not run: check the path, or make sure that no earlier \
+                "not run: {name} is damaged or is not a state file; check the path, or make sure that no earlier \
                  holder is still alive and remove the file"
             ))),
         }
@@ -83,7 +83,7 @@ impl<'a> FenceStateFile<'a> {
         let writer = File::options().write(true).custom_flags(libc::O_NONBLOCK).open(self.path).map_err(&failed)?;
         let identity = |file: &File| file.metadata().map(|meta| (meta.dev(), meta.ino())).map_err(&failed);
         if identity(&writer)? != identity(&self.file)? {
-            let text = format!("{} was replaced while rlock waited for it; not run: try again", self.name());
+            let text = format!("not run: {} was replaced while rlock waited for it; try again", self.name());
             return Err(ExitKind::Config.error(text));
         }
         // Sync the directory every time: the file's creator may have died before doing so.
@@ -136,7 +136,7 @@ fn name(path: &Path) -> String {
 }
 
 fn failed(verb: &str, path: &Path) -> impl Fn(io::Error) -> Error {
-    move |error| ExitKind::Os.error(format!("cannot {verb} the state file {}: {error}; not run", name(path)))
+    move |error| ExitKind::Os.error(format!("not run: cannot {verb} the state file {}: {error}", name(path)))
 }
 
 #[cfg(test)]

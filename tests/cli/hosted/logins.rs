@@ -50,7 +50,7 @@ fn the_config_files_command_is_for_its_own_url() {
     fixture.write("own", format!("url = '{url}'\npassword-command = 'cat token'"));
     fixture.write("other", "url = 'redis://app@other'\npassword-command = 'touch asked; cat token'");
     as_app(&fixture, &["--config=own", "true"]).done().is(0, "");
-    as_app(&fixture, &["--config=other", "true"]).done().assert_message(77, &["give --password-command"]);
+    as_app(&fixture, &["--config=other", "true"]).done().assert_message(77, &["pass --password-command"]);
     assert!(!fixture.path("asked").exists());
     as_app(&fixture, &["--password-command=true", "--password-file=token", "true"])
         .done()
@@ -82,9 +82,9 @@ fn a_command_that_fails_is_explained_without_its_output() {
 fn a_command_that_hangs_ends_at_the_time_limit_or_with_rlock() {
     let hangs = "--password-command=sleep 100 & echo $! > pid; wait";
     let fixture = with_token();
-    let done = as_app(&fixture, &[hangs, "-q", "--store-timeout=2", "true"]).done();
+    let done = as_app(&fixture, &[hangs, "-v", "--store-timeout=2", "true"]).done();
     assert!(matches!(done.status.code(), Some(69 | 78)) && done.stderr.contains("password command"), "{done:?}");
-    assert!(done.stderr.contains("by hand") && !done.stderr.contains("check the server"), "{done:?}");
+    assert!(done.stderr.contains("manually") && !done.stderr.contains("check the server"), "{done:?}");
     dies(&fixture.written("pid"));
 
     let fixture = with_token();

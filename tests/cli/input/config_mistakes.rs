@@ -13,7 +13,7 @@ const UNREADABLE: [(&str, &str); 8] = [
     ("ttl = 5\nttl = 6", "config:3: duplicate key"),
     ("[keys.job]", "config:2: duplicate key"),
     ("log-entries = 5", "config:2: `log-entries` cannot be chosen by key"),
-    ("skip = true\nwait = 5", "config:1: this table has both"),
+    ("skip = true\nwait = 5", "config:1: this section has both"),
 ];
 
 /// Tables that can be read, but that no run accepts.
@@ -168,7 +168,7 @@ fn a_misspelt_name_gets_a_suggestion() {
         ("[keys.job]\nOnce_Per = 'day'", "write `once-per`"),
         (
             "[keys.job]\nevery = '1h'",
-            "a table takes these long options: attempts, command, conflict-exit-code, die-with-parent, expect,",
+            "a section takes these long options: attempts, command, conflict-exit-code, die-with-parent, expect,",
         ),
     ] {
         rlock(&configured(text), "run -k job true").assert_only_message(78, part);

@@ -35,10 +35,10 @@ fn the_command_line_replaces_it_but_an_empty_one_does_not_fall_back() {
     for (line, why) in [
         ("run -k job --", "no command follows --"),
         ("-q run -k job --", "no command follows --"),
-        ("run -k job -c ", "the line of -c is empty"),
-        ("run -k job --unset command", "since --unset ignores the one at config:2; give it after --"),
+        ("run -k job -c ", "the shell command of -c is empty"),
+        ("run -k job --unset command", "since --unset ignores the one at config:2; pass it after --"),
         ("run -k job --shared", "since a shared run ignores the one at config:2"),
-        ("run -k other", "give it after --, or set `command` in the table of `other` in config"),
+        ("run -k other", "pass it after --, or set `command` in the section of `other` in config"),
     ] {
         rlock(&fixture, line).assert_only_message(64, why);
     }
@@ -49,7 +49,7 @@ fn the_command_line_replaces_it_but_an_empty_one_does_not_fall_back() {
 fn an_empty_shell_line_is_a_failure_that_status_shows() {
     for line in ["run -k job -c ", "run -k job --shell bash -c \t"] {
         let fixture = declared("['true']");
-        rlock(&fixture, line).assert_only_message(64, "the line of -c is empty");
+        rlock(&fixture, line).assert_only_message(64, "the shell command of -c is empty");
         let status = rlock(&fixture, "status").code(1).stdout;
         assert!(status.contains("failing") && status.contains("its shell command is empty"), "{status}");
     }
@@ -97,7 +97,7 @@ fn a_mistake_is_named_without_the_arguments_and_stops_no_other_job() {
         ("''", "config:2: `command` names no program; write for example: command = [\"backup\", \"--full\"]"),
         ("[]", "names no program"),
         ("['', 'SECRET']", "names no program"),
-        ("true", "must be a list of strings, or a shell line in quotes"),
+        ("true", "must be a list of strings, or a shell command in quotes"),
         ("['sleep', 'SECRET', 5]", "must be a list of strings"),
         ("[['a', 'SECRET']]", "must be a list of strings"),
         (r#""a SECRET\u0000""#, "has a NUL character"),

@@ -31,7 +31,7 @@ fn a_password_is_read_however_it_was_saved() {
         typed(&fixture, &line).is(0, "");
     }
     for (text, what) in [
-        ("hunter2 \n", "the password ends in a blank"),
+        ("hunter2 \n", "the password ends in a space"),
         ("\"hunter2\"\n", "the password has a pair of literal quotes"),
         ("hunter2\n# note\n", "the password has a newline in it"),
     ] {
@@ -43,7 +43,7 @@ fn a_password_is_read_however_it_was_saved() {
     // Its login is refused before it would have to be a sentinel.
     let sentinel =
         format!("redis+sentinel://127.0.0.1:{}/main?sentinel-user=app&sentinel-password=x%20", server.port());
-    fixture.rlock(["list"]).env("RLOCK_URL", sentinel).done().assert_message(77, &["sentinel", "ends in a blank"]);
+    fixture.rlock(["list"]).env("RLOCK_URL", sentinel).done().assert_message(77, &["sentinel", "ends in a space"]);
     fixture.write("password", b"p\xe4ssword\n");
     typed(&fixture, &line).assert_only_message(78, "is not in UTF-8");
 }
@@ -59,7 +59,7 @@ fn a_config_file_is_read_however_it_was_saved() {
     for (bytes, what) in [
         (&b"ttl = 5\nlabel = 'n\xe4chtlich'\n"[..], "config:2: this line is not in UTF-8"),
         ("ttl = “5s”\n".as_bytes(), "the line has typographic quotes"),
-        ("ttl\u{a0}= 5\n".as_bytes(), "the line has the blank U+00A0"),
+        ("ttl\u{a0}= 5\n".as_bytes(), "the line has the space U+00A0"),
     ] {
         fixture.write("config", bytes);
         typed(&fixture, line).assert_only_message(78, what);

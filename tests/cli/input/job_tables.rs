@@ -205,7 +205,7 @@ fn a_setting_in_the_wrong_place_is_told_the_right_one() {
     }
     let fixture = configured("");
     rlock(&fixture, "run -k job --unset url true").assert_only_message(64, "no setting of a job");
-    fixture.run("job", &["true"]).env("RLOCK_MAX_RUNTIME", "1s").done().assert_only_message(0, "give --max-runtime");
+    fixture.run("job", &["true"]).env("RLOCK_MAX_RUNTIME", "1s").done().assert_only_message(0, "pass --max-runtime");
     fixture.run("job", &["-w1", "true"]).env("RLOCK_WAIT", "1").done().is(0, "");
 }
 

@@ -15,7 +15,7 @@ fn assert_refused(fixture: &Fixture, done: &Done, words: &str, reason: &str) {
 #[test]
 fn a_name_with_a_mistake_is_refused_and_logged() {
     let placeholders = ["$(TAG)", "${TAG}", "$TAG", "v$TAG", "v-{{ .Values.tag }}", "${{ github.sha }}", "v-`date`"];
-    let others = [("job:rotate:", "ends in `:`"), ("k ", "ends in a blank"), (" k", "begins with a blank")];
+    let others = [("job:rotate:", "ends in `:`"), ("k ", "ends in a space"), (" k", "begins with a space")];
     for (text, words) in placeholders.map(|text| (text, "unexpanded placeholder")).into_iter().chain(others) {
         for (options, kind) in [(["-q", "-k"], "key"), (["-kjob", "--once"], "ID"), (["-kjob", "--name"], "name")] {
             let fixture = Fixture::new();

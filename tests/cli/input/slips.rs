@@ -28,7 +28,7 @@ fn every_skip_under_an_id_that_may_be_cut_says_so() {
         let run = |option| fixture.run("job", &[option, "--once", id, "echo"]).done();
         run("--skip").is(0, "\n");
         for option in ["--skip", "--skip", "-n"] {
-            run(option).assert_only_message(0, "not run, but the ID may end where a variable is empty");
+            run(option).assert_only_message(0, ", but the ID may end where a variable is empty");
         }
     }
     typed(&fixture, "run -k {job}:a --once {v1} echo").is(0, "\n");

@@ -211,7 +211,7 @@ fn a_wait_can_be_limited_and_names_what_an_earlier_command_left_behind() {
     let next =
         |options: &[&str]| fixture.rlock([&["fence", "--state=state"], options, &["echo", "ran"]].concat()).done();
     for option in ["-n", "-w0", "-qw0.1"] {
-        next(&["--token=7", option]).assert_only_message(75, &format!("state is {daemon}; not run"));
+        next(&["--token=7", option]).assert_only_message(75, &format!("not run: state is {daemon}; "));
     }
     next(&["--token=7", "-nqq"]).is(75, "");
     next(&["--token=4", "-n"]).code(76);

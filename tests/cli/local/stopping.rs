@@ -271,7 +271,7 @@ fn while_the_lease_is_sound_a_job_has_as_long_to_stop_as_it_asks() {
         let fixture = Fixture::new();
         fixture.write("slow", slow);
         let done = fixture.through("sh", &["-c", &line]).done();
-        assert!(done.stderr.contains("KILL after 2m") && fixture.path("done").exists(), "{done:?}");
+        assert!(done.stderr.contains("KILL in 2m") && fixture.path("done").exists(), "{done:?}");
     }
 }
 

@@ -76,7 +76,7 @@ fn two_users_share_no_locks_and_cannot_use_each_others_directory() {
     );
     let lines: Vec<_> = err.lines().collect();
     let [tom, root] = lines[..] else { panic!("{err}") };
-    assert!(tom.starts_with("rlock: local:/run/rlock: "), "{tom}");
+    assert!(tom.starts_with("rlock: not run: local:/run/rlock: "), "{tom}");
     assert!(root.contains("tom, the owner, may write /tom "), "{root}");
 }
 

@@ -20,7 +20,6 @@ fn a_freeze_goes_before_the_queue_and_tells_blocked_runs_why() {
     let deploy = fixture.through("sh", &["-c", r#"exec "$R" run -k job touch deployed 2> waited"#]).start();
     assert!(fixture.written("waited").contains("is held by"));
     let freeze = fixture.rlock(["acquire", "-qk", "job", "--ttl=3d", "--next", "--label=release freeze"]).start();
-    let who = format!(" pid {}", freeze.pid());
     fixture.waiting("job", 2);
     fixture.go();
     holder.done().is(0, "");
@@ -29,7 +28,7 @@ fn a_freeze_goes_before_the_queue_and_tells_blocked_runs_why() {
     let key = fixture.rlock(["inspect", "--json", "job"]).done().json().remove(0);
     // Up to the hour, since the local store converts to the wall clock each time.
     let until = format!(", until {}", &key["holders"][0]["until_at"].as_str().unwrap()[..13]);
-    fixture.run("job", &["-n", "true"]).done().assert_message(75, &["release freeze", &who, &until]);
+    fixture.run("job", &["-n", "true"]).done().assert_message(75, &["(rlock acquire, release freeze)", &until]);
     let waited = fixture.run("job", &["-w", "1500ms", "true"]).done().code(75).stderr;
     assert!(waited.lines().all(|line| line.contains("release freeze") && line.contains(&until)), "{waited}");
     let told = || fixture.lines("waited").iter().filter(|line| line.contains(&until)).count();
@@ -103,7 +102,7 @@ fn a_fix_under_a_freeze_leaves_its_end_where_it_was() {
     fix(&["echo", "fixed"]).is(0, "fixed\n");
     assert!((DAY * 29 / 10..=before).contains(&fixture.left("job")));
     fixture.run("job", &["-n", "true"]).done().assert_message(75, &[" left, until 2"]);
-    fix(&["--supersede", "true"]).assert_message(0, &["--supersede has no effect", "adopted"]);
+    fix(&["--supersede", "true"]).assert_message(0, &["--supersede has no effect", "uses an outer lock"]);
     fixture.rlock(["release", &claim]).done().is(0, "");
 }
 

@@ -59,7 +59,7 @@ fn a_freeze_names_its_keys_tells_runs_why_and_ends_without_a_failure() {
     assert_eq!(named.iter().map(|it| it.0).collect::<Vec<_>>(), ["`job:a`", "`job:b`"], "{frozen:?}");
     assert!(fixture.left("job:a") > HOUR * 19 / 10 && !fixture.is_held("other"));
 
-    let why = ["is held by", "(rlock freeze, database upgrade, rlock pid ", "frozen until 2"];
+    let why = ["is held by", "(rlock freeze, database upgrade)", "frozen until 2"];
     fixture.run("job:a", &["-n", "true"]).done().assert_message(75, &why);
     fixture.run("job:a", &["-q", "-w", "1", "true"]).done().assert_message(75, &why);
     fixture.run("job:a", &["--skip", "--warn-held=1", "false"]).done().is(0, "");
@@ -137,9 +137,8 @@ fn a_freeze_waits_for_a_running_command_and_counts_from_its_return() {
     std::thread::sleep(Duration::from_secs(2));
     let before_ms = fixture.inspect("job:b").now_ms;
     fixture.go();
-    let pid = format!("(sh, rlock pid {})", job.pid());
     job.done().is(0, "finished\n");
-    freeze.done().assert_message(0, &["`job:a` is held by", &pid, "waiting"]);
+    freeze.done().assert_message(0, &["waiting: `job:a` is held by", "(sh) for "]);
     // etcd rounds down the time that is left.
     assert!(fixture.held("job:b").until_ms + 1000 >= before_ms + 3_600_000);
     typed(&fixture, "unfreeze job:*").code(0);

@@ -127,10 +127,10 @@ fn keys_are_released_in_reverse_after_a_run_and_after_a_failed_wait() {
 #[test]
 fn one_busy_key_is_named_and_undoes_the_set() {
     let fixture = Fixture::new();
-    let blocker = fixture.holder("b", &STAYS);
+    let _blocker = fixture.holder("b", &STAYS);
     for wait in ["-n", "-w2.5"] {
-        let done = fixture.run("c", &["-q", "-kb", "-ka", wait, "-E9", "--report=report", "touch", "ran"]).done();
-        done.assert_message(9, &["`b` is held by", &format!("pid {}", blocker.pid()), "see: rlock inspect ", " b)"]);
+        let done = fixture.run("c", &["-qv", "-kb", "-ka", wait, "-E9", "--report=report", "touch", "ran"]).done();
+        done.assert_message(9, &["`b` is held by", "(sleep) for ", "see: rlock inspect ", " b)"]);
         assert_eq!(fixture.reports("report").pop().unwrap()["outcome"], "busy");
         assert_undone(&fixture);
     }

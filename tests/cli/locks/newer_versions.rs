@@ -29,7 +29,7 @@ fn a_claim_with_unknown_fields_is_respected_shown_and_preserved() {
         assert!(matches!(later.send_acquire(&key("job"), &claim, ample()), Ok(AcquireResult::Granted { .. })));
 
         assert_shown();
-        fixture.run("job", &["-q", "-w0.2", "true"]).done().assert_message(75, &["eve@db9 (next, rlock pid 77)"]);
+        fixture.run("job", &["-q", "-w0.2", "true"]).done().assert_message(75, &["eve@db9 (next)"]);
         fixture.run("job", &["-n", "-s", "true"]).done().code(if limit.is_exclusive() { 75 } else { 0 });
         fixture.rlock(["renew", &format!("{}@job", id(1)), "--ttl=1h"]).done().code(if fixture.features().detached {
             0

@@ -37,8 +37,7 @@ fn a_hundred_waiters_run_in_order_and_no_two_at_once() {
 #[test]
 fn a_wait_says_who_is_in_the_way() {
     let fixture = Fixture::new();
-    let holder = fixture.holder("job", &["--", "sleep", "100"]);
-    let pid = holder.pid().to_string();
+    let _holder = fixture.holder("job", &["--", "sleep", "100"]);
     fixture.run("job", &["-w", "1500ms", "-qq", "--", "true"]).done().is(75, "");
     // A single -q leaves only the final line.
     fixture
@@ -47,13 +46,13 @@ fn a_wait_says_who_is_in_the_way() {
         .assert_message(75, &["`job` is held by", "not run"]);
     fixture.run("job", &["-n", "-q", "--", "true"]).done().assert_message(75, &["`job` is held by", "not run"]);
     fixture.run("job", &["--skip", "--", "true"]).done().is(0, "");
-    let done = fixture.run("job", &["-w", "1500ms", "--", "true"]).done().code(75);
+    let done = fixture.run("job", &["-w", "1800ms", "--", "true"]).done().code(75);
     let lines: Vec<_> = done.stderr.lines().collect();
     let [waiting, busy] = lines[..] else { panic!("{done:?}") };
-    for word in ["rlock: `job` is held by ", "; waiting for ", &pid, "(sleep, rlock pid "] {
+    for word in ["rlock: waiting 1", " so far", ": `job` is held by ", "(sleep) for "] {
         assert!(waiting.contains(word), "{word} in {waiting}");
     }
-    assert!(busy.contains("1.5s") && busy.contains(&pid), "{busy}");
+    assert!(busy.contains("1.8s") && busy.contains("(sleep) for "), "{busy}");
 }
 
 #[test]
@@ -69,7 +68,10 @@ fn the_end_of_a_reported_wait_is_reported_too() {
     };
     let printed = wait(&[]);
     let [waiting, obtained] = &printed.lines().collect::<Vec<_>>()[..] else { panic!("{printed}") };
-    assert!(waiting.contains("; waiting for ") && obtained.starts_with("rlock: `job`: obtained after "), "{printed}");
+    assert!(
+        waiting.starts_with("rlock: waiting ") && obtained.starts_with("rlock: `job`: obtained after "),
+        "{printed}"
+    );
     assert_eq!(wait(&["-q"]), "");
     fixture.run("job", &["--", "true"]).done().is(0, "");
 }
@@ -94,7 +96,7 @@ fn a_wait_is_reported_once_a_minute_however_the_queue_moves() {
     fixture.write("queued", "");
     let printed = fixture.run("job", &["--", "true"]).done().code(0).stderr;
     let minutes = usize::try_from(BootInstant::now().since(began).as_secs() / 60).unwrap();
-    let waiting = printed.lines().filter(|line| line.contains("; waiting for ")).count();
+    let waiting = printed.lines().filter(|line| line.starts_with("rlock: waiting ")).count();
     assert!((1..=1 + minutes).contains(&waiting), "{printed}");
     assert!(
         printed.lines().last().unwrap().contains("obtained after ") && printed.lines().count() == waiting + 1,

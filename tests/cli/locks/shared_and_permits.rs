@@ -263,7 +263,7 @@ fn force_release_stops_one_named_holder_or_all_before_the_next_starts() {
     let writer = fixture.waiter("job", 1, &["-q", "-c", alive]);
     let claim = fixture.inspect("job").holders[20].id.to_string();
     let named = fixture.rlock(["force-release", "--yes", "job", "--claim", &claim]).done();
-    named.assert_message(0, &["(echo, reader20, ", "s; it is still held by ", "(echo, reader0, ", ") and 38 more"]);
+    named.assert_message(0, &["(echo, reader20, ", "s; it is still held by ", "(echo, reader0) and 38 more"]);
     readers.remove(20).done().assert_message(79, &["force-release"]);
     assert!(fixture.inspect("job").revoked.is_empty() && !readers.iter_mut().any(Running::is_over));
     fixture.rlock(["force-release", "-q", "--yes", "job"]).done().assert_message(0, &["reader0", "38 more"]);

@@ -34,7 +34,7 @@ fn a_waiter_displaces_only_the_waiters_that_supersede_too() {
     let plain = deploy(&fixture, "plain", &[]);
     queued(&fixture, &["old", "plain"]);
     let newer = deploy(&fixture, "newer", &["--supersede", "-E0"]);
-    old.done().assert_message(75, &["`job`: superseded by ", &newer.pid().to_string(), "newer", "not run"]);
+    old.done().assert_message(75, &["not run: `job`: superseded by ", &newer.pid().to_string(), "newer"]);
     let report = fixture.report();
     assert!(report["outcome"] == "superseded" && report["code"] == 75, "{report}");
     assert_eq!(report["successor"]["label"], "newer");
@@ -147,7 +147,7 @@ fn a_build_that_finds_its_id_done_raises_no_number() {
         run.done().is(0, "");
     }
     let repeat = fixture.run("job", &["--once=a", "--supersede=9", "-c", "echo 9 >> ran"]);
-    repeat.done().assert_only_message(0, "; not run (--again runs it anyway)");
+    repeat.done().assert_only_message(0, " (--again runs it anyway)");
     build(&fixture, 8, &["--once=b"]).is(0, "");
     build(&fixture, 7, &[]).assert_message(75, &["superseded by build 8 of "]);
 }

@@ -65,7 +65,10 @@ fn a_refused_line_is_not_repeated_if_it_may_have_a_password_or_be_stored() {
     let fixture = Fixture::<Directory>::new();
     for line in ["PGPASSWORD=hunter2 pg_dump | gzip", "pg_dump postgres://app:hunter2@db1 | gzip"] {
         let done = fixture.run("job", &["--once=v1", "-c", line]).done();
-        assert!(done.stderr.contains("'set -o pipefail; YOUR LINE'") && !done.stderr.contains("hunter2"), "{done:?}");
+        assert!(
+            done.stderr.contains("'set -o pipefail; YOUR COMMAND'") && !done.stderr.contains("hunter2"),
+            "{done:?}"
+        );
     }
     let nested = r#""$R" run -k job --keep-stderr "$R" run -k inner --once v1 -c 'mysqldump -phunter2 | gzip'"#;
     fixture.through("sh", &["-c", nested]).done().code(64);

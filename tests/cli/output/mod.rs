@@ -1,6 +1,7 @@
 //! What rlock prints, and where.
 
 mod hints;
+mod lengths;
 mod progress;
 mod streams;
 mod usage_errors;

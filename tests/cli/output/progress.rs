@@ -22,7 +22,7 @@ fn ends_without(words: &[&str], terminal: &Terminal<impl TestStore>, holder: Run
 }
 
 /// Words of the status line.
-const WORDS: &[&str] = &["waiting", "held by", "position", "lease", "renewed"];
+const WORDS: &[&str] = &["waiting", "held by", "position", "limit"];
 
 #[test]
 #[ignore = "needs tmux"]
@@ -30,10 +30,9 @@ fn a_wait_shows_one_line_that_is_gone_when_the_command_runs() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
     let holder = holder(&fixture, "job");
-    let pid = holder.pid().to_string();
     terminal.line(r#""$R" run -k job -- echo it runs; echo rc=$?"#);
     let line = terminal.shows(": held by ");
-    for word in ["`job`", "lease ", " left unless renewed ", "s for ", &pid, "(sh, rlock pid "] {
+    for word in ["`job`", "s for ", "(sh) for ", "(--wait sets a limit)"] {
         assert!(line.contains(word), "{word:?} in {line}");
     }
     assert_eq!(line.contains(", position 1"), fixture.features().ordered, "{line}");
@@ -58,7 +57,6 @@ fn a_wait_stays_one_line_across_resizes() {
     terminal.line("PS1=; . ./wait");
     let line = terminal.shows(": held by ");
     assert!(line.contains(r"`鍵\u{202e}備份鍵"), "{line}");
-    let who = format!("(sh, rlock pid {}) for ", holder.pid());
     for width in [20, 97, 40, 61, 20, 140, 180, 33] {
         terminal.resize(width, 50);
         let mut screen = String::new();
@@ -71,7 +69,7 @@ fn a_wait_stays_one_line_across_resizes() {
             let fits = columns <= full && (full >= 80 || columns + 1 >= full);
             // Truncation spares the key first, and then the holder's name and holding time.
             let fits = fits && (full < 80 || last.contains("備份") && last.contains(": held by "));
-            let fits = fits && (full < 140 || last.contains(&who));
+            let fits = fits && (full < 140 || last.contains("(sh) for "));
             let is_whole = above.iter().zip(1..).all(|(line, at)| *line == format!("row {at}")) && above.len() == 20;
             (is_whole && warning.ends_with("it is used as it is") && last.starts_with("rlock: waiting") && fits)
                 .then_some(())
@@ -89,12 +87,12 @@ fn a_background_wait_prints_plain_lines_and_leaves_the_prompt_alone() {
     let terminal = Terminal::open(&fixture);
     let holder = holder(&fixture, "job");
     terminal.line(r#""$R" run -k job -- echo it runs &"#);
-    terminal.shows("; waiting for 1");
-    assert!(!terminal.screen().contains("rlock: waiting"), "{}", terminal.screen());
+    terminal.shows("s so far");
+    assert!(!terminal.screen().contains(": held by "), "{}", terminal.screen());
     // In the foreground it becomes a status line.
     terminal.line("fg; echo rc=$?");
     terminal.shows(": held by ");
-    ends_without(&["rlock: waiting"], &terminal, holder);
+    ends_without(&[": held by "], &terminal, holder);
 }
 
 #[test]
@@ -128,7 +126,7 @@ fn output_follows_term_and_no_color() {
         assert!(text.contains(part), "{part:?} in {text:?}");
     }
     // Nothing of the live line is left before the last line.
-    assert!(text.contains(&format!("{wipe}{colour}`job` is held by ")), "{text:?}");
+    assert!(text.contains(&format!("{wipe}{colour}not run: `job` is held by ")), "{text:?}");
     let text = wait("TERM=xterm NO_COLOR=1", "");
     assert!(text.contains(wipe) && text.contains("\x1b[?7lrlock: waiting") && !text.contains("\x1b[3"), "{text:?}");
     let text = wait("TERM=xterm NO_COLOR=", "");
@@ -137,9 +135,7 @@ fn output_follows_term_and_no_color() {
         let text = wait(setting, "");
         let lines: Vec<_> = text.lines().collect();
         assert!(
-            lines.len() == 2
-                && lines[0].starts_with("rlock: `job` is held by ")
-                && lines[0].contains("; waiting for 1"),
+            lines.len() == 2 && lines[0].starts_with("rlock: waiting 1") && lines[0].contains(": `job` is held by "),
             "{setting} {text:?}"
         );
         assert!(!text.contains('\x1b') && lines[1].contains("gave up after"), "{setting} {text:?}");

@@ -15,7 +15,7 @@ fn times_out_of_range_are_refused_with_the_range() {
     }
     fixture.run("job", &["-n", "-w", "1s", "--", "touch", "ran"]).done().assert_message(64, &["-w"]);
     for option in ["--wait", "--ttl", "--kill-after", "--max-runtime", "--store-timeout"] {
-        let what = format!("{option} `5s ` ends in a blank");
+        let what = format!("{option} `5s ` ends in a space");
         fixture.run("job", &[option, "5s ", "--", "touch", "ran"]).done().assert_message(64, &[&what]);
     }
     fixture.run("job", &["--signal", "NOPE", "--", "touch", "ran"]).done().assert_message(64, &["NOPE"]);
@@ -67,10 +67,10 @@ fn invisible_characters_in_a_url_or_path_are_named() {
     for (before, after, what) in [
         ("", "\r", "ends in a carriage return"),
         ("", "\n", "ends in a newline"),
-        ("", " ", "ends in a blank"),
+        ("", " ", "ends in a space"),
         ("", "\t", "ends in a tab"),
-        ("", "\u{a0}", "ends in the blank U+00A0"),
-        (" ", "", "begins with a blank"),
+        ("", "\u{a0}", "ends in the space U+00A0"),
+        (" ", "", "begins with a space"),
         ("", "\u{1b}x", "has the control character \\x1b in it"),
     ] {
         let [url, path, here] = [&url, &dir, "here"].map(|text| format!("{before}{text}{after}"));

@@ -87,13 +87,11 @@ fn permits_count_across_hosts() {
 fn busy_at_either_level_leaves_nothing_at_the_other() {
     let fixture = Fixture::new();
     let host = boot();
-    let holder = host.holder_until_go(&[]);
+    let holder = host.holder_until_go(&["--label=here"]);
     // Only a timeout, which is a failure of the job, takes a request to the server: the one that logs it.
     for (wait, requests) in [("-n", 0), ("-w0.3", 1)] {
         // The advice must lead to the store that is busy.
-        start(&fixture, &host, &[wait, "true"])
-            .done()
-            .assert_message(75, &[&format!("pid {}", holder.pid()), "--url local:"]);
+        start(&fixture, &host, &[wait, "-v", "true"]).done().assert_message(75, &[", here) for ", "--url local:"]);
         if fixture.speaks_redis() {
             until("the server has counted them", || fixture.server().calls("evalsha") == requests);
         }
@@ -102,9 +100,9 @@ fn busy_at_either_level_leaves_nothing_at_the_other() {
     assert_eq!(fixture.rlock(["history", "--failed", "--json", "job"]).done().json()[0]["cause"], "timed_out");
     host.go();
     holder.done().code(0);
-    let holder = fixture.holder_until_go(&[]);
+    let _holder = fixture.holder_until_go(&["--label=there"]);
     for wait in ["-n", "-w0.3"] {
-        start(&fixture, &host, &[wait, "true"]).done().assert_message(75, &[&format!("pid {}", holder.pid())]);
+        start(&fixture, &host, &[wait, "true"]).done().assert_message(75, &[", there) for "]);
         assert!(host.keys().is_empty() && fixture.inspect("job").queue.is_empty());
     }
 }

@@ -405,13 +405,9 @@ fn the_status_line_updates_while_the_server_is_silent() {
     terminal.shows(": held by ");
 }
 
-/// How the first waiter's line ends.
+/// How the first waiter's line names its place.
 fn position(fixture: &Fixture) -> &'static str {
-    if fixture.features().ordered {
-        ", position 1 in the queue (--wait sets a limit)"
-    } else {
-        " (--wait sets a limit)"
-    }
+    if fixture.features().ordered { ", queue position 1: " } else { ": " }
 }
 
 #[test]
@@ -435,14 +431,14 @@ fn run_and_inspect_describe_a_foreign_key_alike() {
         ),
         ("newer", "the lock of a newer rlock (string), 9m", renewed.to_owned()),
     ] {
-        let busy = fixture.run(key, &["-n", "--", "touch", "ran"]).done();
+        let busy = fixture.run(key, &["-nv", "--", "touch", "ran"]).done();
         let inspect = fixture.rlock(["inspect", key]).done().code(0).stdout;
         assert!(inspect.contains(&format!("  held by {what}")), "{inspect}");
-        busy.assert_message(75, &[&format!("is held by {what}"), &ends, "; not run (see: rlock inspect "]);
+        busy.assert_message(75, &[&format!("not run: `{key}` is held by {what}"), &ends, " (see: rlock inspect "]);
         let waited = fixture.run(key, &["-w", "1500ms", "--", "touch", "ran"]).done().code(75).stderr;
         let [waiting, busy] = waited.lines().collect::<Vec<_>>()[..] else { panic!("{waited}") };
-        assert!(waiting.starts_with(&format!("rlock: `{key}` is held by {what}")), "{waited}");
-        assert!(waiting.contains(&(ends.clone() + "; waiting")) && waiting.ends_with(position(&fixture)), "{waited}");
+        assert!(waiting.contains(&format!("{}`{key}` is held by {what}", position(&fixture))), "{waited}");
+        assert!(waiting.starts_with("rlock: waiting") && waiting.ends_with(&ends), "{waited}");
         assert!(busy.contains("gave up after 1.5s") && busy.contains(what), "{waited}");
     }
     assert!(!fixture.path("ran").exists());
@@ -460,13 +456,13 @@ fn a_silent_store_is_reported_during_retries_and_gets_its_full_timeout() {
     let [while_tried, at_the_end] = lines[..] else { panic!("{done:?}") };
     assert!(while_tried.contains("did not answer in time; tried for 2s, "), "{while_tried}");
     assert!(while_tried.ends_with(" (see --store-timeout)"), "{while_tried}");
-    assert!(at_the_end.contains("; tried for 4s, not run"), "{at_the_end}");
+    assert!(at_the_end.starts_with("rlock: not run: ") && at_the_end.ends_with("; tried for 4s"), "{at_the_end}");
     // A terminal shows one status line, which is erased at the end.
     let terminal = Terminal::open(&fixture);
     terminal.line(r#""$R" run -k job --store-timeout 5s -- touch ran"#);
     let first = terminal.shows("; tried for ");
     until("the line changes", || terminal.shows("; tried for ") != first);
-    terminal.shows("; tried for 5s, not run");
+    assert!(terminal.shows("not run: ").contains("; tried for 5s"));
     assert_eq!(terminal.screen().matches("; tried for ").count(), 1, "{}", terminal.screen());
     fixture.thaw();
     assert!(!fixture.path("ran").exists());
@@ -510,7 +506,10 @@ fn a_wait_that_never_ends_by_itself_says_so_at_once() {
     fixture.redis::<()>(&["SET", "job", "x"]);
     let early = fixture.run("job", &["-w", "500ms", "--", "true"]).done().code(75).stderr;
     let [waiting, _] = early.lines().collect::<Vec<_>>()[..] else { panic!("{early}") };
-    assert!(waiting.ends_with(&format!("; waiting{}", position(&fixture))) && waiting.contains(words), "{early}");
+    assert!(
+        waiting.starts_with(&format!("rlock: waiting{}", position(&fixture))) && waiting.contains(words),
+        "{early}"
+    );
     fixture.run("job", &["-q", "-w", "500ms", "--", "true"]).done().assert_message(75, &["is held by"]);
     // On a terminal the warning stays above the status line.
     let terminal = Terminal::open(&fixture);

@@ -21,7 +21,7 @@ fn suggested_rlock_commands_quote_the_key() {
     let fixture = Fixture::new();
     for name in NAMES {
         fixture.redis::<()>(&["SET", name, "x"]);
-        let busy = fixture.rlock(["run", &format!("--key={name}"), "-n", "--", "true"]).done().code(75);
+        let busy = fixture.rlock(["run", &format!("--key={name}"), "-nv", "--", "true"]).done().code(75);
         let inspect = pasted(&format!("rlock {}", between(&busy, "(see: rlock ", ")\n")));
         assert_eq!(inspect.last().unwrap(), name);
         fixture.rlock(&inspect[1..]).done().code(0);

@@ -104,7 +104,7 @@ fn a_line_that_would_be_refused_gets_the_real_message_and_code() {
 #[test]
 fn the_refusal_of_a_shell_line_does_not_repeat_the_line() {
     let dry = rehearse(&Fixture::new(), &["--once=a", "-c", "cat hunter2 | wc"]).code(64);
-    assert!(dry.stderr.contains("the line has a pipe") && !format!("{dry:?}").contains("hunter2"), "{dry:?}");
+    assert!(dry.stderr.contains("the command has a pipe") && !format!("{dry:?}").contains("hunter2"), "{dry:?}");
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn a_nested_dry_run_sees_the_sibling_that_has_the_turn() {
     );
     let printed = in_shell(&fixture, r#""$R" run -k job sh script"#).code(0).stdout;
     assert!(printed.starts_with("would wait: `job` is held by ") && printed.ends_with("\n1\n"), "{printed}");
-    assert!(printed.contains("(sh, rlock pid "), "{printed}");
+    assert!(printed.contains("(sh) for "), "{printed}");
 }
 
 #[test]

@@ -51,23 +51,15 @@ fn a_command_that_cannot_run_is_126_or_127_and_the_store_is_not_asked() {
 #[test]
 fn busy_is_75_with_the_holder_named() {
     let fixture = Fixture::new();
-    let holder = fixture.holder("job:backup", &["--label", "nightly", "--", "sleep", "100"]);
-    let pid = holder.pid().to_string();
-    let done = fixture.run("job:backup", &["-n", "--", "touch", "ran"]).done();
-    let who = format!("pid {pid}");
-    let parts = [
-        "`job:backup` is held by ",
-        &who,
-        "(sleep, nightly, rlock pid ",
-        "lease ",
-        "not run (see: rlock inspect ",
-        " job:backup)",
-    ];
+    let _holder = fixture.holder("job:backup", &["--label", "nightly", "--", "sleep", "100"]);
+    let done = fixture.run("job:backup", &["-nv", "--", "touch", "ran"]).done();
+    let who = "(sleep, nightly) for ";
+    let parts = ["rlock: not run: `job:backup` is held by ", who, " (see: rlock inspect ", " job:backup)"];
     done.assert_message(75, &parts);
     fixture
         .run("job:backup", &["-q", "-w", "3s", "--", "touch", "ran"])
         .done()
-        .assert_message(75, &["`job:backup`", &pid, "after 3s"]);
+        .assert_message(75, &["`job:backup`", who, "after 3s"]);
     fixture.run("job:backup", &["-n", "-E", "0", "--", "touch", "ran"]).done().assert_message(0, &["is held by"]);
     fixture.run("job:backup", &["-n", "-E", "9", "-qq", "--", "touch", "ran"]).done().is(9, "");
     fixture.run("job:backup", &["--skip", "--", "touch", "ran"]).done().is(0, "");

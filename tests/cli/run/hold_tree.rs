@@ -77,7 +77,9 @@ fn hold_tree_is_silent_and_can_be_set_in_the_file() {
 
 #[test]
 fn a_held_tree_is_stopped_by_a_signal_by_max_runtime_and_by_a_lost_lease() {
-    for (code, options, why) in [(3, "", "SIGTERM stops"), (124, "--max-runtime 4s", "has run for"), (79, "", "lost")] {
+    for (code, options, why) in
+        [(3, "", "SIGTERM stops"), (124, "--max-runtime 4s", "(--max-runtime)"), (79, "", "lost")]
+    {
         let fixture = Fixture::new();
         let run = holding(&fixture, &format!("--kill-after 2.5 {options}"), LOGS);
         match code {
@@ -145,7 +147,7 @@ fn the_death_of_the_parent_ends_a_wait() {
         fixture.waiting("job", 1);
         drop(shell);
         fixture.written("report");
-        logged(&fixture, "(--die-with-parent); not run");
+        logged(&fixture, "not run: `job`: the process that started rlock has died (--die-with-parent)");
         assert_eq!(fixture.report()["code"], 143);
         assert!(fixture.inspect("job").queue.is_empty());
     }

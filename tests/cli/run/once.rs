@@ -23,7 +23,7 @@ fn an_id_runs_until_it_succeeds_and_then_exits_0_in_silence() {
     assert_eq!([&inspected(&fixture)["done"], &inspected(&fixture)["started"]["id"]], [&json!(null), &json!("a")]);
     run(&fixture, "--once a --report report --log-entries=0 printenv RLOCK_ONCE").is(0, "a\n");
     run(&fixture, "--once a --report report -E 9 printenv RLOCK_ONCE").is(0, "");
-    run(&fixture, "--once a -v printenv RLOCK_ONCE").assert_only_message(0, "`job`: `a` was done on ");
+    run(&fixture, "--once a -v printenv RLOCK_ONCE").assert_only_message(0, "not run: `job`: ID `a` was done on ");
     let essence = |report: &Value| json!(["outcome", "once", "attempt", "recorded"].map(|name| &report[name]));
     assert_eq!(
         fixture.reports("report").iter().map(essence).collect::<Value>(),
@@ -74,7 +74,7 @@ fn a_stop_a_kill_an_overrun_and_a_loss_record_nothing() {
     };
     let stopped = start("--label=stopped");
     stopped.signal(Signal::SIGTERM);
-    stopped.done().assert_message(0, &["`a` is not recorded", "told to stop"]);
+    stopped.done().assert_message(0, &["`a` is not recorded", "a signal has interrupted it"]);
     start("--label=killed").signal(Signal::SIGKILL);
     start("--max-runtime=3s").done().code(124);
     let warned = start("--on-lost=warn");
@@ -126,7 +126,7 @@ fn each_set_of_keys_is_a_job_of_its_own() {
         run(&fixture, "--once=a echo part").is(0, printed);
     }
     run(&fixture, "-k zz --once=a --attempts=1 false").is(1, "");
-    run(&fixture, "-k zz --once=a --attempts=1 echo").assert_only_message(75, "`job`: `a` has no success");
+    run(&fixture, "-k zz --once=a --attempts=1 echo").assert_only_message(75, "not run: `job`: ID `a` has no success");
     for printed in ["other\n", ""] {
         fixture.run("other", &["-k", "db", "--once=a", "echo", "other"]).done().is(0, printed);
     }
@@ -184,11 +184,7 @@ fn a_success_counts_for_an_edited_schedule_and_a_doubt_is_said_once() {
     assert!(fixture.rlock(["inspect", "-v", "job"]).done().stdout.contains("T08:00, skipped as new on "));
     let others = ["a", "b", "c"].map(|word| fixture.run("job", &["--skip", "--once-per", &new, "echo", word]).start());
     let said = others.map(|other| other.done().code(0).stderr).concat();
-    assert_eq!(
-        said.matches("with another command line (if this is the same job, change nothing;").count(),
-        1,
-        "{said}"
-    );
+    assert_eq!(said.matches("with another command line (only if this is a different job,").count(), 1, "{said}");
     tick(&new, "check").is(0, "");
     let ids = fixture.rlock(["inspect", "-v", "--json", "job"]).done().json().remove(0)["ids"].clone();
     assert_eq!(ids.as_array().unwrap().len(), 2, "{ids}");
@@ -249,7 +245,7 @@ fn nested_runs_side_by_side_take_turns_at_an_id() {
 
     // These runs do not wait for the first one's turn, and neither does a run of an earlier release.
     let step = |wait| step(wait).env("RLOCK_TURN", &turn);
-    step("-n").done().assert_only_message(75, "`a` is running under the same claim; not run");
+    step("-n").done().assert_only_message(75, "not run: `job`: ID `a` is running under the same claim");
     let second = step("-w1h").start();
     second.await_message();
     fixture.go();

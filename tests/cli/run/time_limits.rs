@@ -182,7 +182,7 @@ fn under_an_adopted_claim_a_chosen_grace_stays_and_the_message_has_the_one_in_fo
         let command = "trap \"\" TERM; sleep 8; touch late";
         let line = format!("exec \"$R\" run -k job {inner} --max-runtime 0.3s -c '{command}'");
         let run = fixture.run("job", &["--ttl", outer, "-c", &line]).env("R", kit::binary());
-        run.done().assert_message(124, &[&format!("KILL after {in_force}")]);
+        run.done().assert_message(124, &[&format!("KILL in {in_force}")]);
         assert!(!fixture.path("late").exists());
     }
 }

@@ -320,7 +320,7 @@ fn is_sane(terminal: &Terminal<impl TestStore>) -> bool {
 fn after_a_kill_the_terminal_is_restored_and_the_message_is_visible() {
     for (args, code, line) in [
         ("", 79, "rlock: `job`: the lease is lost: "),
-        ("--max-runtime 1s", 124, "rlock: `job`: the command has run for 1s (--max-runtime)"),
+        ("--max-runtime 1s", 124, "rlock: `job`: stopping the command after 1s (--max-runtime)"),
     ] {
         let fixture = Fixture::new();
         let terminal = Terminal::open(&fixture);

@@ -43,7 +43,7 @@ fn confirmation_without_a_terminal_is_64() {
     let server = Server::start();
     server.acquire("k", 1, 60_000, DB1);
     let ended = server.rlock(&["force-release", "k"]);
-    ended.assert_only_message(64, "`k` is held by backup@db1 (pg_dump, rlock pid 4121) for");
+    ended.assert_only_message(64, "left alone: `k` is held by backup@db1 (pg_dump) for");
     ended.assert_only_message(64, "pass --yes");
     assert_eq!(server.status("k").revoked, []);
 }
@@ -174,7 +174,7 @@ fn it_says_to_whom_the_key_has_passed() {
         });
         server.rlock(&["force-release", "k", "-y"])
     });
-    ended.assert_only_message(0, "; it has passed to deploy@db2 (make, rlock pid 7)");
+    ended.assert_only_message(0, "; it has passed to deploy@db2 (make)");
 }
 
 #[test]
@@ -212,10 +212,10 @@ fn only_the_named_claim_is_removed() {
     server.acquire("k", 1, 60_000, DB1);
     server.acquire("k", 2, 60_000, "");
     let name = |id| ClaimId::from_bits(id).to_string();
+    server.rlock(&["force-release", "k", "-y", "--claim", &name(3)]).assert_only_message(1, ", not by that claim");
     server
-        .rlock(&["force-release", "k", "-y", "--claim", &name(3)])
-        .assert_only_message(1, "not by that claim; left alone");
-    server.rlock(&["force-release", "k", "-y", "--claim", &name(2)]).assert_only_message(0, "waited for `k`; removed");
+        .rlock(&["force-release", "k", "-y", "--claim", &name(2)])
+        .assert_only_message(0, &format!("removed: claim {} waited for `k`", name(2)));
     assert_eq!(server.acquire("k", 2, 60_000, ""), AcquireResult::Gone);
     let status = server.status("k");
     assert!(status.queue.is_empty() && status.revoked.is_empty() && status.holders[0].id == ID);
@@ -304,7 +304,7 @@ fn a_signal_ends_the_wait_and_the_holder_stays_revoked() {
         let mut printed = BufReader::new(child.stderr.take().unwrap());
         let mut line = String::new();
         printed.read_line(&mut line).unwrap();
-        assert!(line.contains("told to stop; its lease has"), "{line}");
+        assert!(line.contains("asked to stop; its lease has"), "{line}");
         send(&child.id().to_string(), signal);
         Done::from(child.wait_with_output().unwrap()).died(signal);
         let mut rest = String::new();
@@ -312,7 +312,7 @@ fn a_signal_ends_the_wait_and_the_holder_stays_revoked() {
         rest
     };
     let printed = signalled(Signal::SIGINT);
-    assert!(printed.contains("the holder of `k` has already been told to stop"), "{printed}");
+    assert!(printed.contains("the holder of `k` has already been asked to stop"), "{printed}");
     assert_eq!(server.status("k").revoked, [ID]);
     for plain in [Signal::SIGTERM, Signal::SIGHUP] {
         assert_eq!(signalled(plain), "", "their default action is kept");

@@ -76,7 +76,7 @@ fn inspect_shows_missed_renewals() {
     assert!(!server.rlock(&["inspect", "alive"]).stdout.contains("not renewed"));
     server
         .rlock(&["force-release", "dead"])
-        .assert_only_message(64, "s, it renews every 2s; no terminal to confirm on");
+        .assert_only_message(64, "s, it renews every 2s; no terminal, so pass --yes");
 }
 
 #[test]

@@ -107,7 +107,7 @@ fn a_skip_says_when_the_clocks_may_have_cost_a_run() {
         let tick = |utc| fleet.tick(period, &[("TZ", "UTC0"), (variable, LONDON)], epoch_ms(utc));
         assert_ne!(tick("2021-03-28T00:10").stdout, "");
         tick("2021-03-28T03:10").is(0, "");
-        tick(second).assert_message(0, &["not run, but the offset of the zone", LONDON, advice]);
+        tick(second).assert_message(0, &["not run: ", ", but the offset of the zone", LONDON, advice]);
         tick(second).is(0, "");
     }
     let fleet = Fleet::new();

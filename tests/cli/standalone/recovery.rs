@@ -520,7 +520,7 @@ fn a_command_does_not_start_on_an_expired_lease_that_is_reclaimed_without_proof(
         }
         fixture.rlock(["release", claim.trim_end()]).done().code(0);
         set.signal(Signal::SIGCONT);
-        set.done().assert_only_message(79, "`job`: the lease is lost: the store no longer has this lock; not run");
+        set.done().assert_only_message(79, "not run: `job`: the lease is lost: the store no longer has this lock");
         assert_eq!(fixture.keys(), [""; 0]);
     }
 }

@@ -24,7 +24,7 @@ fn a_suggestion_names_the_store_wherever_that_came_from() {
     let elsewhere = format!("local:{}", fixture.path("locks").display());
     fixture.rlock(["acquire", "-k", "job", "--ttl", "1h"]).done().code(0);
     fixture.secret("password", "hunter2");
-    let busy = |options: &[&str]| fixture.run("job", &[options, &["-n", "true"]].concat());
+    let busy = |options: &[&str]| fixture.run("job", &[options, &["-nv", "true"]].concat());
     for command in [
         busy(&[]),
         busy(&["--url", &url]).env("RLOCK_URL", &elsewhere),
@@ -83,7 +83,7 @@ fn a_suggestion_names_the_key_in_every_shell() {
     let fixture = Fixture::single();
     for key in ["=ls", "%self", r"a\\b\", "it's", "a!b", "^a", "{a,b}", "a?"] {
         fixture.rlock(["acquire", "-k", key, "--ttl", "1h"]).done().code(0);
-        let line = suggested(fixture.run(key, &["-n", "true"]));
+        let line = suggested(fixture.run(key, &["-nv", "true"]));
         for shell in ["sh", "bash", "zsh", "fish"] {
             let done = paste(&fixture, shell, &line, &fixture.url()).code(0);
             assert_eq!(done.stdout.lines().next(), Some(key), "{shell}: {line}");

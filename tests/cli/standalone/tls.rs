@@ -143,7 +143,7 @@ fn a_missing_or_refused_client_certificate_is_77() {
             let url = format!("rediss://{user}localhost:{}{database}", tls.port());
             let run = |options: &str| run_at(&tls, &url, &format!("--tls-ca ca.pem {options}")).done();
             run(FILES).is(0, "ran\n");
-            run("").assert_message(77, &["wants a client certificate; give --tls-cert and --tls-key"]);
+            run("").assert_message(77, &["wants a client certificate; pass --tls-cert and --tls-key"]);
             run(&stranger).assert_message(77, &["refuses the client certificate", "unknown issuer"]);
             run("--tls-cert client-2020.pem --tls-key client.key")
                 .assert_message(77, &["client-2020.pem: it has expired"]);

@@ -48,7 +48,7 @@ fn in_ci_the_skip_of_an_id_says_why() {
         run("true", &[id]).is(0, "");
     }
     for options in [&["--once=v1"][..], &["--once=v1", "--skip"]] {
-        run("true", options).assert_message(0, &["`v1` was done on ", "not run (--again runs it anyway)"]);
+        run("true", options).assert_message(0, &["not run: ", "ID `v1` was done on ", " (--again runs it anyway)"]);
     }
     run("false", &["--once=v1"]).is(0, "");
     run("true", &["--once=v1", "-qq"]).is(0, "");
@@ -202,7 +202,7 @@ fn a_run_that_replaces_the_metrics_of_another_key_says_so() {
     run("a").is(0, "");
     run("a").is(0, "");
     run("b")
-        .assert_only_message(0, "job.prom had the metrics of `a`, which are now gone; give --metrics its directory");
+        .assert_only_message(0, "job.prom had the metrics of `a`, which are now gone; pass its directory to --metrics");
 }
 
 /// Asserts that every subcommand that tells of the failure of `job` has these words.

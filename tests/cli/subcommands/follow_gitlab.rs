@@ -121,7 +121,7 @@ fn a_job_that_was_cancelled_earlier_starts_nothing() {
         LIKE_SU.cancel(job);
         fixture.go();
         kit::dies(&lines);
-        assert!(fixture.written("log").contains("the CI job has ended (--follow-job); not run"));
+        assert!(fixture.written("log").contains("not run: the CI job has ended (--follow-job)"));
         assert_eq!(fixture.lines("pids"), [""; 0]);
     }
 }

@@ -196,10 +196,10 @@ fn the_holder_and_the_log_learn_who_forced_the_release() {
         fixture.written("up");
         let force =
             fixture.rlock(["force-release", "-y", option, "--label=on call", "--reason=disk\x1b full", "job"]).start();
-        let told = format!(r" (on call, rlock pid {}) ran force-release (reason: disk\x1b full)", force.pid());
+        let told = r" (on call) ran force-release (reason: disk\x1b full)";
         let logged = format!(r" (on call, rlock pid {}): disk\x1b full", force.pid());
         force.done().code(0);
-        holder.done().assert_message(79, &["force-release", &told]);
+        holder.done().assert_message(79, &["force-release", told]);
         let failed = rlock(&fixture, "history --failed job").stdout;
         assert!(failed.contains(&logged) && failed.lines().count() == 2, "{failed}");
         assert!(of_run(&fixture, "run.prom").contains(r#"rlock_run_result{key="job",result="force_released"} 1"#));

@@ -50,8 +50,8 @@ fn a_run_that_starts_nothing_says_why() {
         ("run -k job -w 100ms true", 75, &["gave up waiting after 100ms", "not run: `job` is held by"][..]),
         ("run -k job --max-queue 0 true", 75, &["more than --max-queue", "not run: `job` is held by"]),
         ("acquire --ttl=30s -k job -n", 75, &["not run: `job` is held by"]),
-        ("run -k free --once done true", 0, &["not run: `free`: `done` was done on "]),
-        ("run -k free --once failed --attempts 1 true", 75, &["not run: `free`: `failed` has no success"]),
+        ("run -k free --once done true", 0, &["not run: `free`: ID `done` was done on "]),
+        ("run -k free --once failed --attempts 1 true", 75, &["not run: `free`: ID `failed` has no success"]),
         ("run -k free --supersede=1 true", 75, &["not run: `free`: build 1 is superseded by build 2"]),
         ("run -k free no-such-program", 127, &["not run: the command was not found"]),
     ] {

@@ -89,7 +89,7 @@ fn a_login_without_a_password_says_so() {
     assert!(text.contains("a user and no password") && text.contains("RLOCK_URL") && !text.contains("app"), "{text}");
     run(&server, "CONFIG SET requirepass secret");
     let text = refused(open(&server.url()).0.try_acquire("k", 1));
-    assert!(text.contains("wants a login; give") && !text.contains("multibulk"), "{text}");
+    assert!(text.contains("wants a login; pass") && !text.contains("multibulk"), "{text}");
 }
 
 #[test]

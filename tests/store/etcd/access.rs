@@ -36,7 +36,7 @@ fn a_login_is_renewed_and_each_refusal_explained() {
     rlock("", "run -k job true").assert_message(77, &["wants a login"]);
     rlock("app:wrong", "run -k job true").assert_message(77, &["refuses the login of user app"]);
     rlock("app:wrong", "doctor").assert_message(77, &["refuses the login of user app"]);
-    rlock("app:hunter2%20", "run -k job true").assert_message(77, &["the password ends in a blank"]);
+    rlock("app:hunter2%20", "run -k job true").assert_message(77, &["the password ends in a space"]);
     rlock("app:hunter2", "run -k other true").assert_message(77, &["grant-permission"]);
     rlock("app:hunter2", "list job*").code(0);
     let report = rlock("app:hunter2", "doctor --key job").code(1).stdout;

@@ -55,8 +55,8 @@ fn a_key_above_more_data_than_a_reply_holds_is_locked_and_inspected() {
         let value = std::fs::File::open(fixture.path("value")).unwrap();
         fixture.store.client(&["put", &format!("big/17351200000{at:02}")]).stdin(value).done().code(0);
     }
-    let holder = fixture.holder("big", &["-qn", "sleep", "600"]);
-    fixture.run("big", &["-qn", "true"]).done().assert_message(75, &[&format!("pid {}", holder.pid())]);
+    let _holder = fixture.holder("big", &["-qn", "--label=first", "sleep", "600"]);
+    fixture.run("big", &["-qn", "true"]).done().assert_message(75, &["(sleep, first)"]);
 }
 
 #[test]

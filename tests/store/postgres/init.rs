@@ -25,7 +25,8 @@ fn whatever_locks_names_init_and_exits_78_after_the_store_timeout() {
     for run in runs {
         let said = run.done().code(78).stderr;
         assert!(said.lines().all(|line| line.contains(MISSING) && line.contains("rlock init")), "{said}");
-        assert!(said.ends_with("not run\n") && BootInstant::now().since(began) >= Duration::from_secs(3), "{said}");
+        assert!(said.lines().last().unwrap().starts_with("rlock: not run: "), "{said}");
+        assert!(BootInstant::now().since(began) >= Duration::from_secs(3), "{said}");
     }
     fixture.run("job", &["no-such-program"]).done().code(127);
     assert_eq!(schemas(&fixture), "");

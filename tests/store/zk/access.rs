@@ -42,7 +42,7 @@ fn the_nodes_of_a_user_can_be_read_by_all_and_changed_by_that_user() {
     let force = |login| fixture.rlock(["force-release", "job", "--now", "--yes"]).env("RLOCK_URL", url(login)).done();
     // With -R, it would replace the ACLs of other applications' nodes too.
     force("ann:wrong").assert_message(77, &["denies access", "its parent with setAcl"]);
-    force("ann:right%20").assert_message(77, &["the password ends in a blank"]);
+    force("ann:right%20").assert_message(77, &["the password ends in a space"]);
     force("ann").assert_message(78, &["--password-file"]);
     // Neither the chroot nor the log belongs to the user who has happened to create it.
     fixture.run("other/job", &["--once=a", "true"]).done().is(0, "");

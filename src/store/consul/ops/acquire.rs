@@ -43,7 +43,7 @@ fn other_limit(client: &Client, tree: &Subtree, permits: u32) -> StoreError {
     let path = shown(&tree.lock_key(), 120);
     Config.error(format!(
         "{name}: `{path}` is held with {permits} permits, and Consul needs all holders to agree; \
-         give --permits {permits}, or change it while nobody holds the key"
+         pass --permits {permits}, or change it while nobody holds the key"
     ))
 }
 

@@ -148,7 +148,7 @@ impl Connector {
                     format!("the password in {shown} is not in UTF-8: save the file as that")
                 }
                 Some(password) => return Ok(with_advice(&password, &shown)),
-                None => format!("give --password-file, or add a line to {shown}"),
+                None => format!("pass --password-file, or add a line to {shown}"),
             },
         };
         Ok((None, advice))

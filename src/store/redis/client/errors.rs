@@ -248,7 +248,7 @@ impl Context<'_> {
         let url = self.url;
         let hint = self.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
         let stray = policy::password_hint(self.password);
-        let log_in = format!("give a --password-file, and a user as redis://user@host{hint}");
+        let log_in = format!("pass a --password-file{hint}");
         let of_user = format!("refuses the login of user {}: {message}", url.user.as_deref().unwrap_or("default"));
         let (what, advice) = match class {
             // Omit the server's message, which misleadingly calls the missing login a protocol error.
@@ -256,13 +256,13 @@ impl Context<'_> {
             ErrorClass::NoLogin => (format!("wants a login: {message}"), log_in),
             _ if self.password.is_some() => (of_user, format!("check the user and {}{stray}", self.password_source)),
             _ if url.user.is_none() => {
-                (of_user, format!("no password was given: give it in a --password-file or in RLOCK_URL{hint}"))
+                (of_user, format!("no password was given: pass it in a --password-file or in RLOCK_URL{hint}"))
             }
             // The user name is left out: it may really be a password.
             _ => (
                 format!("refuses the login: {message}"),
                 format!(
-                    "the URL names a user and no password: give it in a --password-file, or in RLOCK_URL as \
+                    "the URL names a user and no password: pass it in a --password-file, or in RLOCK_URL as \
                      redis://USER:PASSWORD@HOST, or redis://:PASSWORD@HOST without a user{hint}"
                 ),
             ),
@@ -542,7 +542,7 @@ mod tests {
             assert!(explain(Purpose::Inspect, &format!("ERR {before}hunter2 in it")).to_string().ends_with(WITHHELD));
         }
         let noise = explain_line(Purpose::Inspect, None, true, "-ERR Protocol error: unauthenticated multibulk length");
-        assert!(noise.to_string().starts_with("redis://db1:6379 wants a login; give a --password-file"), "{noise}");
+        assert!(noise.to_string().starts_with("redis://db1:6379 wants a login; pass a --password-file"), "{noise}");
     }
 
     #[test]

@@ -102,7 +102,7 @@ impl ZkSession {
             Err(error) if Abort::of(&error) == Some(Abort::Cancelled) => Err(StoreError::cancelled()),
             // Ignore EMFILE: a run that is short of descriptors closes its connection before it opens the next.
             Err(error) if error.raw_os_error() != Some(libc::EMFILE) => Err(Unavailable.error(format!(
-                "{} takes no further connection of this host; raise maxClientCnxns, or give --local-first",
+                "{} takes no further connection of this host; raise maxClientCnxns, or pass --local-first",
                 self.url
             ))),
             _ => self.with_connection(|open| {

@@ -70,7 +70,7 @@ fn a_deploy_leaves_an_operators_freeze_in_either_order() {
         for line in order {
             typed(&fixture, line).code(0);
         }
-        refused_run(&fixture, "job:b").assert_message(75, &["(rlock freeze, audit, rlock pid ", "and another freeze"]);
+        refused_run(&fixture, "job:b").assert_message(75, &["(rlock freeze, audit)", "and another freeze"]);
         assert_eq!(freezes(&fixture, "job:b"), ["deploy job:*", "audit job:b"]);
 
         let said = typed(&fixture, "unfreeze job:*").code(0).stdout;
