@@ -19,6 +19,8 @@ use crate::sys::proc::{self, Stat};
 
 /// How far apart a sender may signal rlock and the witness.
 pub(super) const WITNESS_TIME: Duration = Duration::from_millis(50);
+/// The same for an outer rlock that is still at work. On a busy host, the first process that it wakes takes its CPU.
+pub(super) const OUTER_RLOCK_TIME: Duration = Duration::from_secs(3);
 
 /// The processes to which a signal was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +45,11 @@ impl Audience {
 pub(super) fn is_rlock(sender: Pid) -> bool {
     let name = |pid| Stat::of(pid).map(|stat| stat.comm);
     name(sender).is_some_and(|its| its == "rlock" || proc::is_keeper_name(&its) || Some(its) == name(Pid::this()))
+}
+
+/// Whether `sender` is another rlock that may be halfway through signalling its command's processes.
+pub(super) fn may_be_signalling(sender: Pid) -> bool {
+    Stat::of(sender).is_some_and(|stat| stat.is_at_work()) && is_rlock(sender)
 }
 
 /// Whether `sender` is an ancestor that is no shell. A shell may pick its targets with `pidof`.

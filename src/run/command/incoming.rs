@@ -6,7 +6,7 @@ use std::os::fd::AsFd as _;
 use nix::poll::{PollFd, PollFlags, poll};
 
 use super::SupervisedCommand;
-use super::direct::{self, Audience, DirectSignal, WITNESS_TIME};
+use super::direct::{self, Audience, DirectSignal, OUTER_RLOCK_TIME, WITNESS_TIME};
 use super::signal_queue::Sending;
 use crate::clock::{BootInstant, poll_timeout};
 use crate::keeper::{Keeper, UnreadSignals};
@@ -15,8 +15,8 @@ use crate::signal::{Received, Signals};
 
 impl SupervisedCommand {
     /// Reads the pending signals, and returns how many calls of [`Self::next_signal`] take all that have come so far.
-    /// Those calls last up to [`WITNESS_TIME`] together. Later signals stay queued, so that an endless stream cannot
-    /// keep the caller from its other work.
+    /// Those calls last up to [`WITNESS_TIME`] together, unless an outer rlock is slow. Later signals stay queued, so
+    /// that an endless stream cannot keep the caller from its other work.
     pub(crate) fn queue_signals(&mut self, signals: &Signals) -> usize {
         let sightings = self.witnessing_keeper().map(Keeper::take_sightings);
         let received: Vec<_> = iter::from_fn(|| signals.read()).collect();
@@ -32,8 +32,15 @@ impl SupervisedCommand {
     /// Waits until the oldest queued signal is due, and finds out who else has got it. It never delays a step of the
     /// `supervisor`. Returns `None` if only rlock's helpers have got the signal.
     pub(crate) fn next_signal(&mut self, signals: &Signals, supervisor: &Supervisor) -> Option<Received> {
+        let deadline = supervisor.deadline().unwrap_or(BootInstant::NEVER);
+        let due_at = self.queue.due_at()?;
+        // Leave time to read the renewals that arrive meanwhile.
+        let latest = due_at + OUTER_RLOCK_TIME.min(deadline.since(due_at) / 2);
         loop {
-            let left = self.queue.due_at()?.min(supervisor.deadline().unwrap_or(BootInstant::NEVER)).left();
+            let mut left = self.queue.due_at()?.min(deadline).left();
+            if left.is_zero() && self.queue.awaited_sender().is_some_and(direct::may_be_signalling) {
+                left = latest.left().min(WITNESS_TIME / 5);
+            }
             if left.is_zero() {
                 break;
             }

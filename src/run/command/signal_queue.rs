@@ -9,6 +9,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use nix::unistd::Pid;
+
 use super::direct::WITNESS_TIME;
 use crate::clock::BootInstant;
 use crate::keeper::{Sightings, UnreadSignals};
@@ -114,6 +116,13 @@ impl SignalQueue {
     /// Whether the helpers note signals like the oldest.
     pub(super) fn is_next_witnessed(&self) -> bool {
         self.sendings.front().is_some_and(|sending| signal::is_witnessed(sending.signal))
+    }
+
+    /// Who has sent the oldest signal, if that waits for the helpers' copies and one of them has yet to note it.
+    pub(super) fn awaited_sender(&self) -> Option<Pid> {
+        let sending = self.sendings.front().filter(|_| self.is_next_witnessed())?;
+        let is_complete = sending.has_witness && sending.has_keeper;
+        sending.received?.sender.filter(|_| !is_complete && !sending.delay.is_zero())
     }
 
     /// Leaves out the signals of the witness that have accounted for a sending already.

@@ -170,6 +170,11 @@ impl Stat {
         self.state == 'R'
     }
 
+    /// Whether the process's main thread is in the middle of some work: runnable, or held up by a disk or a tracer.
+    pub(crate) fn is_at_work(&self) -> bool {
+        matches!(self.state, 'R' | 'D' | 't')
+    }
+
     /// Whether all threads have exited. The zombie state alone shows only that the main thread has.
     pub(crate) fn is_dead(&self) -> bool {
         self.state == 'Z' && self.threads <= 1

@@ -220,18 +220,41 @@ fn a_signal_by_name_or_by_program_is_forwarded() {
     }
 }
 
+/// Takes the key `other` from an outer run, which `wrap` starts, and then `key` from the run inside it. If both lost
+/// the same key at once, the inner run might notice first, and each would send its own signal.
+fn stops_a_nested_run_once(key: &str, wrap: fn(Cmd) -> Cmd) {
+    let fixture = Fixture::new();
+    let line = format!(r#"exec "$R" run -k {key} --kill-after=9s perl logger 2> inner"#);
+    let outer = fixture.run("job", &["-k", "other", "--kill-after=9s", "-c", &line]);
+    let run = started(&fixture, wrap(outer).env("R", program()));
+    let inner = named(&run, "rlock").pop().unwrap();
+    let count = |name: &str| fixture.lines("got").iter().filter(|it| *it == name).count();
+
+    let _outer_loss = fixture.rlock(["force-release", "--yes", "other"]).start();
+    until("the logger gets TERM", || count("TERM") > 0);
+    let _inner_loss = fixture.rlock(["force-release", "--yes", key]).start();
+    until("the inner run has noticed", || fixture.lines("inner").iter().any(|line| line.contains("force-release")));
+    // It forwards WINCH after any TERM of its own.
+    send(&inner, Signal::SIGWINCH);
+    until("WINCH arrives", || count("WINCH") > 0);
+
+    fixture.write("stop", "");
+    run.done().code(79);
+    assert_eq!(count("TERM"), 1, "{key}");
+}
+
 #[test]
 fn the_stop_of_an_outer_run_reaches_the_command_of_a_nested_run_once() {
     for key in ["job", "inner"] {
-        let fixture = Fixture::new();
-        let options = ["--kill-after=9s", program(), "run", "-k", key, "--kill-after=9s", "perl", "logger"];
-        let run = started(&fixture, fixture.run("job", &options));
-        let inner = named(&run, "rlock").pop().unwrap();
-        send(&inner, Signal::SIGSTOP);
-        fixture.rlock(["force-release", "--yes", "job"]).done().code(0);
-        run.done().code(79);
-        assert_eq!(fixture.lines("got").iter().filter(|it| *it == "TERM").count(), 1, "{key}");
+        stops_a_nested_run_once(key, |run| run);
     }
+}
+
+#[test]
+#[ignore = "needs strace"]
+fn a_nested_run_waits_for_an_outer_run_that_is_slow_to_signal() {
+    let slow = |run: Cmd| run.under(&["strace", "-o/dev/null", "--inject=pidfd_send_signal:delay_exit=100000"]);
+    stops_a_nested_run_once("inner", slow);
 }
 
 /// The shell is no rlock, and the test's process adopts the background rlock as a service manager would.
