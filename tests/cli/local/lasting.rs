@@ -7,6 +7,7 @@ use std::time::Duration;
 use kit::{Clocks, Cmd, LOGS_SIGNALS, Running, is_alive, send, state, until, within};
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::Signal;
+use rlock::clock::BootInstant;
 
 use super::Fixture;
 use crate::cli::program;
@@ -71,16 +72,22 @@ fn a_sleep_of_the_host_costs_nothing() {
 #[ignore = "slow: takes 12 s"]
 fn the_keeper_does_not_compete_with_a_renewal() {
     let fixture = Fixture::new();
+    // The first renewal begins after 10 s, and has 2 s. From then on the keeper is right to ask.
+    let overdue_at = BootInstant::now() + Duration::from_secs(12);
     let run = fixture.run("job", &LOGGER).start();
     fixture.written("pid");
+    let keeper = run.keeper();
     let folder = File::open(fixture.store.path().join("keys/job")).unwrap();
     let guard = Flock::lock(folder, FlockArg::LockExclusive).expect("a lock");
     let inode = format!(":{} ", guard.metadata().unwrap().ino());
-    let is_waiter = |line: &&str| line.contains("->") && line.contains(&inode);
-    let waiters = || fs::read_to_string("/proc/locks").unwrap().lines().filter(is_waiter).count();
+    let waits = |pid: &str| {
+        let is_its_wait = |line: &str| ["->", &inode, &format!(" {pid} ")].iter().all(|part| line.contains(part));
+        fs::read_to_string("/proc/locks").unwrap().lines().any(is_its_wait)
+    };
 
-    within(Duration::from_secs(30), || waiters() > 0).expect("a renewal");
-    assert_eq!(within(Duration::from_secs(1), || waiters() > 1), None, "the keeper waits too");
+    until("rlock renews", || waits(&run.pid().to_string()));
+    let is_early = || waits(&keeper) && BootInstant::now() < overdue_at;
+    assert_eq!(within(overdue_at.left(), is_early), None, "the keeper waits too");
 
     drop(guard);
     fixture.write("stop", "");
