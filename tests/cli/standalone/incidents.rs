@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use kit::{Fate, Proxy, Redis, Running, Server, Tls, Way, until};
+use kit::{Clocks, Fate, Proxy, Redis, Running, Server, Tls, Way, until};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -105,7 +105,8 @@ fn store_is_silent(fixture: &Fixture) -> Option<Running> {
     let is_acquire = |request: &[u8]| String::from_utf8_lossy(request).contains("\r\nask\r\n");
     let proxy =
         Proxy::on_requests(fixture.server().port(), move |_, it| if is_acquire(it) { Fate::Drop } else { Fate::Pass });
-    fixture.run("job", &["--url", &proxy.url(), "--store-timeout=1s", "true"]).done().code(69);
+    // A run that has given up spends only a second on its log entry.
+    Clocks::new().slow(fixture.run("job", &["--url", &proxy.url(), "--store-timeout=100ms", "true"])).done().code(69);
     None
 }
 
@@ -129,7 +130,7 @@ fn rlock_is_suspended(fixture: &Fixture) -> Option<Running> {
 }
 
 fn key_is_overwritten(fixture: &Fixture) -> Option<Running> {
-    let run = holder(fixture, &["--ttl=3s"]);
+    let run = holder(fixture, &["--ttl=6s"]);
     redis(fixture, "SET job other");
     run.done().code(79);
     redis(fixture, "DEL job");
@@ -137,7 +138,7 @@ fn key_is_overwritten(fixture: &Fixture) -> Option<Running> {
 }
 
 fn is_forced(fixture: &Fixture) -> Option<Running> {
-    let run = holder(fixture, &["--ttl=3s"]);
+    let run = holder(fixture, &["--ttl=6s"]);
     fixture.rlock(["force-release", "-y", "job"]).done().code(0);
     run.done().code(79);
     None
@@ -145,7 +146,7 @@ fn is_forced(fixture: &Fixture) -> Option<Running> {
 
 fn wait_runs_out(fixture: &Fixture) -> Option<Running> {
     let claim = fixture.rlock(["acquire", "--ttl=30s", "-q", "-k", "job"]).done().code(0).stdout;
-    fixture.run("job", &["-w", "0.2", "true"]).done().code(75);
+    Clocks::new().slow(fixture.run("job", &["-w", "10ms", "true"])).done().code(75);
     fixture.rlock(["release", claim.trim()]).done().code(0);
     None
 }
@@ -157,7 +158,7 @@ fn runs_too_long(fixture: &Fixture) -> Option<Running> {
 
 #[expect(clippy::unnecessary_wraps, reason = "a `Stage`")]
 fn data_is_flushed(fixture: &Fixture) -> Option<Running> {
-    let run = holder(fixture, &["--ttl=3s"]);
+    let run = holder(fixture, &["--ttl=6s"]);
     redis(fixture, "FLUSHALL");
     fixture.held("job");
     Some(run)
