@@ -10,14 +10,18 @@ use crate::faults::{Fixture, assert_gave_up, await_renewal};
 
 /// Injects a fault while one run holds for 5 s and another waits; neither may notice.
 fn is_not_noticed(mut fixture: Fixture, what: &str, meanwhile: impl FnOnce(&mut Fixture)) {
+    let began = BootInstant::now();
     let holder =
         fixture.run("job", &["--ttl", "9s", "--report", "report", "--", "sh", "-c", "echo in > in; sleep 5"]).start();
     fixture.written("in");
+    // The warning of a slow store needs a slow grant, which comes before the fault.
+    let was_slow = rlock::timing::is_short_for(Duration::from_secs(9), BootInstant::now().since(began));
     let token = token(&fixture.value("job"));
     let waiter = fixture.waiter("job", 1, &["-q", "--", "sh", "-c", "echo $RLOCK_TOKEN > next"]);
     meanwhile(&mut fixture);
     for done in [holder.done(), waiter.done()] {
-        assert_eq!((done.status.code(), done.stderr.as_str()), (Some(0), ""), "{what}: {done:?}");
+        let is_about_speed = |line: &str| was_slow && line.contains("is short for a store");
+        assert!(done.status.success() && done.stderr.lines().all(is_about_speed), "{what}: {done:?}");
     }
     assert!(fixture.written("next").parse::<u64>().unwrap() > token, "{what}");
     let report = fixture.report();
