@@ -42,7 +42,12 @@ impl Sentinel {
         let down = format!("sentinel down-after-milliseconds {SERVICE} 1000");
         // After a split vote, the next election comes twice this much later.
         let retry = format!("sentinel failover-timeout {SERVICE} 2000");
-        Self::with(&[], &[&down, &retry])
+        let place = Self::with(&[], &[&down, &retry]);
+        for sentinel in &place.sentinels {
+            // After a stall of 2 s, a sentinel would do nothing for 30 s ("TILT"). Redis 6 lacks this setting.
+            let _ = redis::cmd("SENTINEL").arg(&["DEBUG", "tilt-trigger", "3600000"]).exec(&mut sentinel.connect());
+        }
+        place
     }
 
     /// The data servers, the initial master first.
