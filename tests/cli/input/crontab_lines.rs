@@ -17,7 +17,7 @@ fn words_for_a_shell_get_advice_that_works() {
     for (wrong, code, advice, right) in [
         ("-- A=secret true", 127, "write `env` before it", "-- env A=secret true"),
         ("-- A=/secret true", 127, "write `env` before it", "-- env A=/secret true"),
-        ("-- source notes", 127, "--shell bash -c 'LINE'", "--shell bash -c 'source notes'"),
+        ("-- source notes", 127, "--shell bash -c 'COMMAND'", "--shell bash -c 'source notes'"),
         ("-- . ./notes", 126, "works only in a shell", "-c '. ./notes'"),
         ("--once-per 30 2 * * * -- true", 127, "--once-per '30 2 * * *'", "--again --once-per '30 2 * * *' -- true"),
         ("--once-per 0 2 * * * -- true", 64, "--once-per '30 2 * * *'", "--again --once-per '0 2 * * *' -- true"),

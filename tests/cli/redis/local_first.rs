@@ -90,14 +90,15 @@ fn busy_at_either_level_leaves_nothing_at_the_other() {
     let holder = host.holder_until_go(&["--label=here"]);
     // Only a timeout, which is a failure of the job, takes a request to the server: the one that logs it.
     for (wait, requests) in [("-n", 0), ("-w0.3", 1)] {
-        // The advice must lead to the store that is busy.
-        start(&fixture, &host, &[wait, "-v", "true"]).done().assert_message(75, &[", here) for ", "--url local:"]);
+        start(&fixture, &host, &[wait, "true"]).done().assert_message(75, &[", here) for ", "(--local-first)"]);
         if fixture.speaks_redis() {
             until("the server has counted them", || fixture.server().calls("evalsha") == requests);
         }
     }
     assert!(fixture.inspect("job").is_unknown());
     assert_eq!(fixture.rlock(["history", "--failed", "--json", "job"]).done().json()[0]["cause"], "timed_out");
+    // The advice must lead to the store that is busy.
+    start(&fixture, &host, &["-nv", "true"]).done().assert_message(75, &["--url local:"]);
     host.go();
     holder.done().code(0);
     let _holder = fixture.holder_until_go(&["--label=there"]);

@@ -179,7 +179,7 @@ fn a_nested_dry_run_sees_the_sibling_that_has_the_turn() {
     );
     let printed = in_shell(&fixture, r#""$R" run -k job sh script"#).code(0).stdout;
     assert!(printed.starts_with("would wait: `job` is held by ") && printed.ends_with("\n1\n"), "{printed}");
-    assert!(printed.contains("(sh) for "), "{printed}");
+    assert!(printed.contains("(sh, rlock pid "), "{printed}");
 }
 
 #[test]

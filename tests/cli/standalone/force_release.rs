@@ -63,7 +63,7 @@ fn the_holder_is_told_to_stop_and_then_the_key_passes() {
     });
     ended.assert_only_message(0, "`k` was held by backup@db1 (pg_dump, rlock pid 4121) for");
     ended.assert_only_message(0, "s; it is free");
-    assert!(!ended.stderr.contains("lease"), "{ended:?}");
+    assert!(!ended.stderr.contains(" lease"), "{ended:?}");
     assert!(server.status("k").is_free());
 }
 

@@ -272,7 +272,7 @@ fn a_release_that_may_not_wait_names_the_adopter_and_leaves_every_claim_intact()
     for option in ["-n", "-w0", "-w0.1"] {
         let done = fixture.rlock(["release", "-q", option, &claims]).done().code(75);
         let [job, a] = done.stderr.lines().collect::<Vec<_>>()[..] else { panic!("{done:?}") };
-        assert!(job.contains("`job`: not released") && job.contains(&format!("rlock pid {})", adopter.pid())), "{job}");
+        assert!(job.contains("`job`: not released") && job.contains(&format!("pid {} (", adopter.pid())), "{job}");
         assert!(a.contains("`a`: not released"), "{a}");
     }
     fixture.run("a", &["-n", together, "-kjob", "true"]).env("RLOCK_CLAIM", &claims).done().is(0, "");

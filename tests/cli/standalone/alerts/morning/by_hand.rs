@@ -66,7 +66,7 @@ fn an_edit_is_said_to_skip_or_repeat_only_what_it_does() {
     has(&site.tick("-v --once-per '0 6 1 * *'").stderr, "`2027-10-01 06:00` was skipped");
     site.at("12-01 09:00").tick("--once-per '0 9 * * *'").is(0, "");
     let mail = site.at("12-02 08:00").tick("--once-per '0 8 * * *'");
-    mail.assert_message(0, &["it last succeeded for `2027-12-01 09:00`"]);
+    mail.assert_message(0, &["it last succeeded for period `2027-12-01 09:00`"]);
 }
 
 #[test]
