@@ -95,7 +95,7 @@ fn holders(held: &KeyStatus, detail: Detail) -> String {
         return format!("held by {}, {}", owner.as_freezer(), frozen_until(first, held.now_ms, time));
     }
     if !first.process && !owner.acquired {
-        return format!("kept until {}, {left} left, after a run of {name} that ended{more}", time(first.until_ms));
+        return format!("kept until {}, {left} left, after a run of {name} that ended{more}", instant(first.until_ms));
     }
     let limit = held.holders.iter().fold(first.limit, |limit, holder| limit.stricter(holder.limit));
     let kind = if limit.is_exclusive() { String::new() } else { format!(" ({})", kind(limit)) };

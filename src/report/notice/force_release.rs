@@ -145,11 +145,8 @@ impl ForceReleaseNotice<'_> {
                 format!("stopped waiting; whether the holder of {key} was asked to stop is not known")
             }
             Self::Passed { was, before, ref now, is_unconfirmed } => {
-                format!(
-                    "released: {key} was held by {was}; it {}{}",
-                    successor(before, now),
-                    unstopped(before, now, is_unconfirmed)
-                )
+                let (then, warning) = (successor(before, now), unstopped(before, now, is_unconfirmed));
+                format!("released: {key} was held by {was}; it {then}{warning}")
             }
             Self::PassedAtOnce { was, may_run } => format!(
                 "released: {key} was held by {was}; freed at once{}",

@@ -94,7 +94,6 @@ impl RunNotice<'_> {
             | Self::NotReleasedInOutage { .. }
             | Self::Pause(PauseNotice::Expired { .. } | PauseNotice::Overtaken) => Some(inspect_hint(key)),
             Self::LostTooOften { .. } => Some(format!("see: {}", suggestion::command("doctor", &[]))),
-            Self::WorkerAwaited { has_failed: false, .. } => Some(TO_LEAVE.into()),
             Self::AtRisk { .. } => Some("a longer --ttl survives longer outages".into()),
             _ => None,
         }
@@ -208,7 +207,7 @@ fn worker_awaited(worker: Option<&BackgroundProcess>, has_failed: bool) -> Strin
         let most = short(timing::WORK_AFTER_FAILURE);
         format!("{} still runs after the command has failed, and has {most} to end; {TO_LEAVE}", named(worker))
     } else {
-        format!("the lock stays held: the command has left {} running (see --leave-running)", named(worker))
+        format!("the lock stays held: {} still runs; to detach it, use setsid -f or --leave-running", named(worker))
     }
 }
 

@@ -89,7 +89,7 @@ fn a_user_without_a_home_gets_advice() {
     let (_, out, err) = in_sandbox(script);
     assert_eq!(out, "78\nhi\n", "{err}");
     assert!(
-        err.starts_with("rlock: local: user 54321 is in no password database")
+        err.starts_with("rlock: not run: local: user 54321 is in no password database")
             && err.contains("RLOCK_URL=local:/var/lib/rlock-54321"),
         "{err}"
     );
