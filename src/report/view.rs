@@ -22,6 +22,7 @@ use crate::timing;
 
 /// A key, who holds it and who waits for it. Fields are only ever added.
 #[derive(Clone, Debug, Serialize)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct KeyView {
     /// The format version.
     pub v: u8,

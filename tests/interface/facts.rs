@@ -8,10 +8,12 @@ use std::path::PathBuf;
 /// The last release. Its recordings have all that the earlier releases had.
 pub(crate) const RELEASE: &str = "1aa683d7";
 
-/// What has changed on purpose, with an upgrade step in the changelog. These lines replace those of the fixtures.
-const CHANGED: &str = "\
-stats: KEY RUNS OK FAILED BUSY LOST FORCED RELEASED TRIMMED LAST_OK HELD_p50/p90/max WAITED_p50/p90/max SPAN IN_USE
-    ALREADY_DONE GAVE_UP LAST_FAILURE";
+/// What has changed on purpose, with an upgrade step in the changelog. Each is a fixture, and lines that replace its own.
+const CHANGED: &[(&str, &str)] = &[(
+    "columns.txt",
+    "stats: KEY RUNS OK FAILED BUSY LOST FORCED RELEASED TRIMMED LAST_OK HELD_p50/p90/max WAITED_p50/p90/max SPAN \
+     IN_USE ALREADY_DONE GAVE_UP LAST_FAILURE",
+)];
 
 const WIDTH: usize = 120;
 
@@ -73,7 +75,8 @@ impl Facts {
             fs::write(path(&release, file), self.text()).unwrap();
         }
         let mut facts = Self::parse(&recorded(RELEASE, file));
-        for (subject, words) in Self::parse(CHANGED).0 {
+        let changed = CHANGED.iter().filter(|(name, _)| *name == file);
+        for (subject, words) in changed.flat_map(|(_, lines)| Self::parse(lines).0) {
             facts.0.entry(subject).and_modify(|released| *released = words);
         }
         assert!(!facts.0.is_empty(), "{RELEASE}/{file} is empty");
