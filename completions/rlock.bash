@@ -227,7 +227,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__acquire)
-            opts="-k -n -w -s -x -E -q -v -h --key --nb --nonblock --timeout --wait --ttl --follow-job --shared --permits --format --trace --url --exclusive --label --no-reenter --unset --supersede --next --conflict-exit-code --wait-log --die-with-parent --quiet --verbose --json --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --recovery-grace --log-entries --log-max-age --help"
+            opts="-k -n -w -s -x -E -q -v -h --key --nb --nonblock --timeout --wait --ttl --shared --permits --follow-job --format --trace --url --exclusive --label --no-reenter --unset --supersede --next --conflict-exit-code --wait-log --die-with-parent --quiet --verbose --json --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --recovery-grace --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1497,7 +1497,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__hold)
-            opts="-k -n -w -s -u -x -E -q -v -h --key --nb --nonblock --timeout --wait --ttl --max-runtime --follow-job --shared --permits --format --unlock --trace --url --exclusive --label --no-reenter --unset --supersede --next --conflict-exit-code --warn-held --max-queue --jitter --wait-log --local-first --hold-at-least --no-forward --on-lost --signal --kill-after --quiet --verbose --json --report --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --wait-replicas --recovery-grace --log-entries --log-max-age --help"
+            opts="-k -n -w -s -u -x -E -q -v -h --key --nb --nonblock --timeout --wait --ttl --max-runtime --shared --permits --follow-job --format --unlock --trace --url --exclusive --label --no-reenter --unset --supersede --next --conflict-exit-code --warn-held --max-queue --jitter --wait-log --local-first --hold-at-least --no-forward --on-lost --signal --kill-after --quiet --verbose --json --report --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --wait-replicas --recovery-grace --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2869,7 +2869,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__run)
-            opts="-k -n -w -s -c -x -E -q -v -h --key --nb --nonblock --timeout --wait --skip --ttl --max-runtime --once-per --once --once-name --name --expect --overdue-after --keep-stderr --dry-run --follow-job --shared --permits --trace --url --exclusive --label --no-reenter --unset --attempts --again --supersede --next --conflict-exit-code --warn-held --max-queue --jitter --wait-log --local-first --shell --success-codes --hold-at-least --leave-running --hold-tree --die-with-parent --no-forward --on-lost --signal --kill-after --pause-at-most --quiet --verbose --json --report --metrics --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --wait-replicas --recovery-grace --log-entries --log-max-age --help"
+            opts="-k -n -w -s -c -x -E -q -v -h --key --nb --nonblock --timeout --wait --skip --ttl --max-runtime --once-per --once --once-name --name --expect --overdue-after --keep-stderr --shared --permits --dry-run --follow-job --shell --trace --url --exclusive --label --no-reenter --unset --attempts --again --supersede --next --conflict-exit-code --warn-held --max-queue --jitter --wait-log --local-first --success-codes --hold-at-least --leave-running --hold-tree --die-with-parent --no-forward --on-lost --signal --kill-after --pause-at-most --quiet --verbose --json --report --metrics --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --wait-replicas --recovery-grace --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2977,6 +2977,10 @@ _rlock() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
+                --shell)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --url)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
@@ -3052,10 +3056,6 @@ _rlock() {
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
                     fi
-                    return 0
-                    ;;
-                --shell)
-                    COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
                 --success-codes)
