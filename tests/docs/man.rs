@@ -81,7 +81,8 @@ fn man_shows_every_code_block_verbatim() {
         let shown = rendered(&topic.man_path());
         for block in markdown::blocks(&read(&topic.source())) {
             for line in block.text.lines() {
-                assert!(shown.contains(line), "{} garbles: {line}", topic.man_path());
+                // A terminal shows the tab of a Makefile as spaces.
+                assert!(shown.contains(line.trim_start_matches('\t')), "{} garbles: {line}", topic.man_path());
             }
         }
     }

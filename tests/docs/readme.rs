@@ -23,7 +23,8 @@ fn a_hanging_command_of_the_first_cron_entry_is_mailed() {
     let next_run = format!("{report} > /dev/null 2>&1 &\nretry rlock ttl job:report > /dev/null");
     let steps = [
         Step::new(0, set_up.into()),
-        Step::new(0, format!("timeout -s KILL 60 {hurried} || test $? = 124")).checked(prints("is out of time")),
+        Step::new(0, format!("timeout -s KILL 60 {hurried} || test $? = 124"))
+            .checked(prints("stopping the command after 2s")),
         Step::new(0, format!("{next_run}\n! {check}")).checked(prints("job:report  failing")),
     ];
     assert_eq!(host::run(Workdir::Stubs, &steps), Ok(()));

@@ -326,7 +326,7 @@ fn was_not_held(keep: bool) -> String {
 const CALLER_ENDED: &str = "the CI job's command that started rlock has ended; if that was no \
                             cancel, put nohup directly before rlock";
 const HELD_BY_OWN_JOB: &str =
-    "this CI job itself has the lock, but its claim is not in RLOCK_CLAIM (see: man rlock-ci, A job's own lock)";
+    "this CI job itself has the lock, but its claim is not in RLOCK_CLAIM (see: man rlock-ci)";
 const PARENT_DIED: &str = "the process that started rlock has died (--die-with-parent)";
 
 fn stopped_because(cause: &str, signal: Option<i32>) -> String {
