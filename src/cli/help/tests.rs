@@ -199,7 +199,7 @@ fn the_short_help_lists_every_option_that_it_mentions() {
         let aliases = options.lines().filter_map(|line| Some(line.split_once("[alias: ")?.1));
         let others = foreign.iter().filter(|(of, _)| *of == name).map(|(_, words)| *words);
         let known: BTreeSet<_> = names.chain(aliases).chain(others).flat_map(options_in).collect();
-        assert_eq!(Vec::from_iter(options_in(&help).difference(&known)), [""; 0], "{help}");
+        assert_eq!(options_in(&help).difference(&known).collect::<Vec<_>>(), [""; 0], "{help}");
     }
 }
 
