@@ -79,7 +79,7 @@ fn of_a_held_key(fixture: &Fixture) -> Vec<Case> {
 }
 
 fn of_commands(fixture: &Fixture) -> Vec<Case> {
-    let background = r#"sh -c '(until [ -s said ]; do sleep 0.1; done) &' 2> said"#;
+    let background = "sh -c '(until [ -s said ]; do sleep 0.1; done) &' 2> said";
     fixture.through("sh", &["-c", &format!(r#"exec "$R" run -k job:backup {background}"#)]).done().code(0);
     vec![
         ("`job:backup`: the lock stays held: ", fixture.written("said")),

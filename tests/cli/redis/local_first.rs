@@ -88,8 +88,8 @@ fn busy_at_either_level_leaves_nothing_at_the_other() {
     let fixture = Fixture::new();
     let host = boot();
     let holder = host.holder_until_go(&["--label=here"]);
-    // Only a timeout, which is a failure of the job, takes a request to the server: the one that logs it.
-    for (wait, requests) in [("-n", 0), ("-w0.3", 1)] {
+    // Only a timeout, which is a failure of the job, reaches the server: to log it, and to raise the alarm.
+    for (wait, requests) in [("-n", 0), ("-w0.3", 2)] {
         start(&fixture, &host, &[wait, "true"]).done().assert_message(75, &[", here) for ", "(--local-first)"]);
         if fixture.speaks_redis() {
             until("the server has counted them", || fixture.server().calls("evalsha") == requests);

@@ -61,7 +61,7 @@ fn a_waiter_that_is_removed_learns_by_whom_and_why() {
     fixture.rlock(["force-release"].iter().chain(&options)).done().code(0);
     let done = waiter.done();
     done.assert_message(75, &["removed this run from the queue"]);
-    done.assert_message(75, &["run by ", "(on call): wrong build"]);
+    done.assert_message(75, &["run by ", "(on call, rlock pid ", "): wrong build"]);
 }
 
 kit::core_tests![
