@@ -50,7 +50,7 @@ pub struct UnfreezeArgs {
     /// The keys, or globs: * ? [a-z]
     #[arg(value_name = "PATTERN", required = true, value_hint = ValueHint::Other)]
     pub patterns: Vec<OsString>,
-    /// End every freeze of these keys, whoever made it
+    /// End every freeze of these keys, not only one, whoever made it
     #[arg(long)]
     pub all: bool,
 }

@@ -74,7 +74,7 @@ pub(crate) struct HoldArgs {
     /// Use this if whatever signals rlock also signals the script. You do not need it under systemd or another rlock.
     #[arg(long)]
     pub(crate) no_forward: bool,
-    /// A file descriptor that the script has opened, such as 9
+    /// A file descriptor that the script has opened, such as 9; rlock never learns if the script succeeds
     #[arg(value_name = "FD", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub(crate) fd: OsString,
 }

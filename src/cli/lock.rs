@@ -20,9 +20,9 @@ pub struct LockArgs {
     /// Do not wait: exit 75 if the lock is held
     #[arg(short, long, visible_alias = "nb", alias = "nonblocking", conflicts_with = "wait")]
     pub nonblock: bool,
-    /// Limit the wait, not the command [default: forever]
+    /// Limit the wait, not the command; giving up counts as a failure [default: forever]
     ///
-    /// If the lock is still busy after this long, rlock exits 75.
+    /// If the lock is still busy after this long, rlock exits 75, and `status` shows the job as failing.
     #[arg(short, long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true, visible_alias = "timeout")]
     pub wait: Option<String>,
     /// How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]

@@ -82,7 +82,7 @@ pub struct RunArgs {
     /// even if you remove this option. To end it, use `rlock retire`. See rlock-status(7).
     #[arg(long, value_name = "DUR|CRON", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub expect: Option<String>,
-    /// Report the job as overdue if it has no success this long after it was due
+    /// Report the job as overdue if it has no success this long after its period began or its cron time
     ///
     /// The time counts from the scheduled time or the start of the period, and can be from 1s to a year. The option
     /// needs --once-per, or an --expect with a cron expression or a period such as day. Without it, a job may be a
@@ -210,7 +210,7 @@ pub struct RunArgs {
     /// With --once or --once-per, rlock refuses a pipeline that has neither pipefail nor --shell. See rlock-options(7).
     #[arg(short = 'c', visible_alias = "command", value_name = "STRING", conflicts_with = "command", value_hint = ValueHint::CommandString)]
     pub shell: Option<OsString>,
-    /// The command and its arguments, passed verbatim [default: from the config file]
+    /// The command, passed verbatim, so put rlock's options before it [default: from the config file]
     ///
     /// If you pass no command, no -c and no --, rlock runs the `command` that the config file has for the key. See
     /// rlock-configuration(7).

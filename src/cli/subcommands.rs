@@ -186,8 +186,9 @@ pub enum Shell {
 }
 
 const AFTER_HELP: &str = "\
-A store's URL begins with redis://, postgres://, etcd://, zk://, consul:// or
-local:. Durations are a number of seconds (30, 0.5) or have units (1m30s, 2h).
+A store's URL begins with redis://, unix:// (a socket of Redis), postgres://,
+etcd://, zk://, consul:// or local:. Durations are a number of seconds (30, 0.5)
+or have units (1m30s, 2h).
 For all global options in full, see rlock run --help or man rlock.
 
 Start with: man rlock-guide";

@@ -76,7 +76,7 @@ pub(super) fn require(args: &RunArgs, run: &RunSettings, file: &File) -> Result<
         let key = shown(run.keys[0].as_str(), MOST_SHOWN);
         let path = file.existing_path().unwrap_or(Path::new(DEFAULT_PATH)).display();
         return Err(ExitKind::Usage.error(format!(
-            "the command is missing; pass it after --, or set `command` in the section of `{key}` in {path}; try: rlock \
+            "the command is missing; pass it after --, or set `command` under [keys.\"{key}\"] in {path}; try: rlock \
              run --help"
         )));
     };

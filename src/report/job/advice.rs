@@ -250,7 +250,8 @@ impl Adviser<'_> {
             Remedy::RunAgain => usual("the job's usual rlock command with --again", None),
             Remedy::AddName => (
                 AdvisedAction::Retry,
-                "To retry, add --name NAME to the job's usual rlock command. One job needs the same name on every host"
+                "If it is a second job on this key, add --name NAME to its rlock command, with the same name on every \
+                 host. It will then run, so do not do that if the other command has done its work"
                     .into(),
                 None,
             ),

@@ -38,7 +38,7 @@ fn the_command_line_replaces_it_but_an_empty_one_does_not_fall_back() {
         ("run -k job -c ", "the shell command of -c is empty"),
         ("run -k job --unset command", "since --unset ignores the one at config:2; pass it after --"),
         ("run -k job --shared", "since a shared run ignores the one at config:2"),
-        ("run -k other", "pass it after --, or set `command` in the section of `other` in config"),
+        ("run -k other", r#"pass it after --, or set `command` under [keys."other"] in config"#),
     ] {
         rlock(&fixture, line).assert_only_message(64, why);
     }
