@@ -184,7 +184,6 @@ impl Notice<'_> {
             Self::Busy { key, queue, .. } => Some(queue.hint(key)),
             Self::QueueFull { key, .. } | Self::HeldTooLong { key, .. } => Some(inspect_hint(key)),
             Self::Queued { place, is_live: false, .. } => place.hint().map(Into::into),
-            Self::StoreTimedOut { advice, .. } => advice.map(Into::into),
             Self::Run(key, notice) => notice.hint(key),
             Self::Once(_, notice) => notice.hint().map(Into::into),
             Self::Claim(key, notice) => notice.points_to_inspect().then(|| inspect_hint(key)),
@@ -272,7 +271,9 @@ impl fmt::Display for Notice<'_> {
                 let limit = if is_release { "to release the lock" } else { "(--store-timeout)" };
                 format!("retrying {} more {limit}: {error}; tried for {}", short(left), short(tried))
             }
-            Self::StoreTimedOut { last, after, .. } => format!("{last}; tried for {}", short(after)),
+            Self::StoreTimedOut { last, after, advice } => {
+                format!("{last}; tried for {}{}", short(after), advised(advice))
+            }
             Self::StoreFailed(error) | Self::StoreRefused(error) => error.to_string(),
             Self::ShortTtl { ttl, round_trip } => {
                 let ttl = short(ttl);

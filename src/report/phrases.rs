@@ -7,7 +7,6 @@ use super::HolderView;
 use crate::claim::Entry;
 use crate::claim::freeze::FreezeList;
 use crate::claim::{Limit, Owner};
-use crate::clock::ms;
 use crate::job::LogEntry;
 use crate::job::once::job::StoredId;
 use crate::job::schedule::period;
@@ -69,15 +68,15 @@ pub(super) fn held_by(held: &KeyStatus) -> String {
 }
 
 /// Like [`held_by`], for a run that the holders keep out: `held by backup@db1 (pg_dump) for 12m`. The lease is mentioned
-/// only if nobody renews it. The store reported the holders `age` before the time of `held`.
-pub(super) fn held_briefly(held: &KeyStatus, age: Duration) -> String {
-    holders(held, Detail::Brief { age })
+/// only if nobody renews it.
+pub(super) fn held_briefly(held: &KeyStatus) -> String {
+    holders(held, Detail::Brief)
 }
 
 #[derive(Clone, Copy)]
 enum Detail {
     Full,
-    Brief { age: Duration },
+    Brief,
 }
 
 fn holders(held: &KeyStatus, detail: Detail) -> String {
@@ -86,7 +85,7 @@ fn holders(held: &KeyStatus, detail: Detail) -> String {
     };
     let (owner, time): (_, fn(u64) -> String) = match detail {
         Detail::Full => (first.owner(), instant),
-        Detail::Brief { .. } => (first.owner().without_pid(), instant_in_seconds),
+        Detail::Brief => (first.owner().without_pid(), instant_in_seconds),
     };
     let name = owner.shown();
     let more = and_more(held.holders.len() - 1 + held.more);
@@ -106,14 +105,14 @@ fn holders(held: &KeyStatus, detail: Detail) -> String {
     }
 
     // Judge the renewals as of the store's report, since the holder may have renewed after it.
-    let is_late = |age| HolderView::new(first, false, held.now_ms.saturating_sub(ms(age))).not_renewed_ms.is_some();
-    let lease = match (detail, &owner.ci_job) {
-        (Detail::Brief { age }, _) if is_late(age) => format!(" (no longer renewed, lease {left} left)"),
-        (Detail::Brief { .. }, Some(_)) => format!(", {FOLLOWED}"),
-        (Detail::Full, Some(_)) => format!(", lease {left} left, {FOLLOWED}"),
+    let late_ms = HolderView::new(first, false, held.now_ms.saturating_sub(held.age_ms)).not_renewed_ms;
+    let lease = match (detail, late_ms, &owner.ci_job) {
+        (Detail::Brief, Some(late_ms), _) => format!(" (not renewed for {}, lease {left} left)", short_ms(late_ms)),
+        (Detail::Brief, None, Some(_)) => format!(", {FOLLOWED}"),
+        (Detail::Full, _, Some(_)) => format!(", lease {left} left, {FOLLOWED}"),
         _ if owner.acquired => format!(", lease {left} left, until {}", time(first.until_ms)),
-        (Detail::Brief { .. }, None) => String::new(),
-        (Detail::Full, None) => format!(", lease {left} left"),
+        (Detail::Brief, None, None) => String::new(),
+        (Detail::Full, _, None) => format!(", lease {left} left"),
     };
     format!("held by {name} for {held_for}{lease}{more}{kind}")
 }

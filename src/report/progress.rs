@@ -115,9 +115,9 @@ impl WaitProgress {
             }
             Some(Latest::Queued { began, .. }) if self.is_ending(now.since(*began)) => {}
             Some(Latest::Queued { key, queue, began, position, held, at }) => {
-                let (waited, age) = (now.since(*began), now.since(*at));
-                let held = &held.at(held.now_ms + ms(age));
-                let place = QueuePlace { position: *position, waited, age, has_limit: self.limit.is_some() };
+                let waited = now.since(*began);
+                let held = &held.at(held.now_ms + ms(now.since(*at)));
+                let place = QueuePlace { position: *position, waited, has_limit: self.limit.is_some() };
                 let is_live = logger.can_be_live();
                 let lines = &mut self.lines;
                 let notice = |is_live| match queue {

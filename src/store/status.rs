@@ -47,6 +47,8 @@ pub struct KeyStatus {
     pub facts: Vec<(String, String)>,
     /// The store's clock, in milliseconds since 1970.
     pub now_ms: u64,
+    /// How far [`Self::at`] has advanced that clock since the store's report.
+    pub age_ms: u64,
     /// Whose keys these are, if the store keeps them per user: "root's directory /run/rlock".
     pub whose: Option<String>,
     /// The name and the view of each server, if the store is a quorum.
@@ -57,9 +59,10 @@ impl KeyStatus {
     /// Returns this status advanced to a later `now_ms` of the store's clock, with the same holders.
     #[must_use]
     pub fn at(&self, now_ms: u64) -> Self {
-        let mut later = Self { now_ms, ..self.clone() };
+        let passed_ms = now_ms.saturating_sub(self.now_ms);
+        let mut later = Self { now_ms, age_ms: self.age_ms + passed_ms, ..self.clone() };
         if let Some(Foreign { left: Some(left), .. }) = &mut later.foreign {
-            *left = left.saturating_sub(Duration::from_millis(now_ms.saturating_sub(self.now_ms)));
+            *left = left.saturating_sub(Duration::from_millis(passed_ms));
         }
         later
     }

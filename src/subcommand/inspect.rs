@@ -92,7 +92,6 @@ pub(super) fn full_view(
     logs.as_ref().err().filter(|error| error.is_transient()).into_iter().for_each(&mut warn);
     let log = logs.ok().and_then(|mut logs| logs.pop());
     let is_empty = log.as_ref().is_some_and(|log| log.entries.is_empty() && log.totals.count() == 0);
-    view.has_no_runs = is_empty && view.free && view.waiting() == 0 && settings.options.log.entries > 0;
     let mut log = log.unwrap_or_default();
     view.paused = paused(&store.name(), key, status, &&log);
     keep_newest(&mut log.entries, shown, shown);
@@ -101,6 +100,8 @@ pub(super) fn full_view(
 
     let records = patiently(end, |deadline| store.once_records(key, deadline));
     let records = once::current(records.inspect_err(&mut warn).unwrap_or_default());
+    let is_unused = is_empty && records.is_empty() && view.free && view.waiting() == 0;
+    view.has_no_runs = is_unused && settings.options.log.entries > 0;
     let obstacles =
         patiently(end, |deadline| store.obstacles(key, deadline)).inspect_err(&mut warn).unwrap_or_default();
     view.replica = obstacles.iter().any(|obstacle| matches!(obstacle, Obstacle::Replica));

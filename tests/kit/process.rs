@@ -360,7 +360,10 @@ impl Done {
     #[track_caller]
     pub fn after_a_warning(mut self) -> Self {
         let (warning, rest) = self.stderr.split_once('\n').unwrap_or_default();
-        assert!(warning.contains("not renewed for ") && warning.contains(" unless the store answers"), "{self:?}");
+        assert!(
+            warning.contains("not renewed for ") && warning.contains(" unless the store answers; a longer --ttl"),
+            "{self:?}"
+        );
         self.stderr = rest.to_owned();
         self
     }

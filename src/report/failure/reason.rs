@@ -6,7 +6,7 @@
 use anstream::adapter::strip_str;
 
 /// The phrases that identify a line as an error, ignoring case.
-const ERRORS: [&str; 22] = [
+const ERRORS: [&str; 24] = [
     "cannot",
     "can't",
     "could not",
@@ -29,13 +29,17 @@ const ERRORS: [&str; 22] = [
     "unable",
     "unknown",
     "unrecognized",
+    // Printed by an rlock inside the command. At a terminal, a hint may follow.
+    "rlock: not run",
+    "the lease is lost",
 ];
 
 /// The phrases that identify a line as a mere summary or hint.
-const NON_ERRORS: [&str; 9] = [
+const NON_ERRORS: [&str; 10] = [
     "warning:",
     "hint:",
     "for more information",
+    "rlock: see: ",
     // Printed by tar.
     "previous errors",
     "error is not recoverable",
@@ -99,6 +103,7 @@ mod tests {
             ("  10%\r  20%\rout of memory\r\n", "out of memory"),
             ("\tat A.main(A.java:1)\n\t... 12 more\n", "... 12 more"),
             ("Checked 120 files, 0 errors\ndisk full\n", "disk full"),
+            ("rlock: not run: `a` is held by x\nrlock: see: rlock inspect a\n", "rlock: not run: `a` is held by x"),
             ("Starting backup\nWARNING: disk full, giving up\n", "WARNING: disk full, giving up"),
         ] {
             assert_eq!(most_relevant(stderr), [chosen]);

@@ -6,8 +6,8 @@ use crate::claim::Owner;
 use crate::report::phrases::{and_more, held_briefly, inspect_hint, ticked};
 use crate::report::turns::UNNAMED;
 use crate::store::{ForeignKind, KeyStatus};
+use crate::suggestion;
 use crate::text::{abridged, fitted, short, short_ms, shown};
-use crate::{suggestion, timing};
 
 /// How many columns of a key the live line shows.
 const LONGEST_LIVE_KEY: usize = 40;
@@ -36,19 +36,17 @@ impl BusyIn {
 
 /// Says why the key was not obtained, at once or after `waited`.
 pub(super) fn busy(key: &str, held: &KeyStatus, waited: Option<Duration>, queue: BusyIn) -> String {
-    // A waiter last asks the store shortly before it gives up.
-    let age = if waited.is_some() { timing::REFRESH } else { Duration::ZERO };
     let waited = waited.map(|waited| format!("; gave up after {} (--wait)", short(waited))).unwrap_or_default();
     match queue {
-        BusyIn::Store => format!("{}{waited}", is_held(key, held, age)),
-        BusyIn::LocalFirst => format!("{} (--local-first){waited}", is_held(key, held, age)),
+        BusyIn::Store => format!("{}{waited}", is_held(key, held)),
+        BusyIn::LocalFirst => format!("{} (--local-first){waited}", is_held(key, held)),
         BusyIn::Turns => format!("{}{waited}; runs inside one lock take turns", is_held_by_sibling(key, held)),
     }
 }
 
 /// Formats "KEY is held by …" for a run that has asked in `queue`.
 pub(in crate::report) fn is_held_in(queue: BusyIn, key: &str, held: &KeyStatus) -> String {
-    if queue == BusyIn::Turns { is_held_by_sibling(key, held) } else { is_held(key, held, Duration::ZERO) }
+    if queue == BusyIn::Turns { is_held_by_sibling(key, held) } else { is_held(key, held) }
 }
 
 pub(super) fn turn_awaited(key: &str, held: &KeyStatus, waited: Duration) -> String {
@@ -66,7 +64,7 @@ fn is_held_by_sibling(key: &str, held: &KeyStatus) -> String {
 }
 
 pub(super) fn queue_full(key: &str, held: &KeyStatus, waiting: usize) -> String {
-    format!("{}; {waiting} waiting is more than --max-queue", is_held(key, held, Duration::ZERO))
+    format!("{}; {waiting} waiting is more than --max-queue", is_held(key, held))
 }
 
 pub(super) fn superseded(key: &str, build: Option<u64>, by: &Owner) -> String {
@@ -82,7 +80,7 @@ pub(in crate::report) fn superseded_by(key: &str, build: Option<u64>, by: &Owner
 }
 
 pub(super) fn held_too_long(key: &str, held: &KeyStatus, most: Duration) -> String {
-    format!("{}; longer than --warn-held {}", is_held(key, held, timing::REFRESH), short(most))
+    format!("{}; longer than --warn-held {}", is_held(key, held), short(most))
 }
 
 /// The state of a wait in a key's queue.
@@ -92,8 +90,6 @@ pub struct QueuePlace {
     pub position: usize,
     /// How long the wait has taken.
     pub waited: Duration,
-    /// How long ago the store reported the holders.
-    pub age: Duration,
     /// Whether `--wait` limits the wait.
     pub has_limit: bool,
 }
@@ -105,25 +101,20 @@ impl QueuePlace {
 }
 
 pub(super) fn queued(key: &str, held: &KeyStatus, place: QueuePlace, is_live: bool) -> String {
-    let QueuePlace { position, waited, age, .. } = place;
+    let QueuePlace { position, waited, .. } = place;
     let named = |name| if position == 0 { String::new() } else { format!(", {name} {position}") };
     if is_live {
         // The terminal may cut the line, so the key comes first, and leaves room for the position and the holder.
         let key = fitted(&abridged(&shown(key, usize::MAX), LONGEST_LIVE_KEY), LONGEST_LIVE_KEY + 1);
         let hint = place.hint().map(|hint| format!(" ({hint})")).unwrap_or_default();
-        return format!(
-            "waiting {} for `{key}`{}: {}{hint}",
-            short(waited),
-            named("position"),
-            held_briefly(held, age)
-        );
+        return format!("waiting {} for `{key}`{}: {}{hint}", short(waited), named("position"), held_briefly(held));
     }
     let waited = if waited.as_secs() == 0 { String::new() } else { format!(" {} so far", short(waited)) };
-    format!("waiting{waited}{}: {}", named("queue position"), is_held(key, held, age))
+    format!("waiting{waited}{}: {}", named("queue position"), is_held(key, held))
 }
 
 /// Formats "KEY is held by …". For another program's lock, adds how that lock ends.
-fn is_held(key: &str, held: &KeyStatus, age: Duration) -> String {
+fn is_held(key: &str, held: &KeyStatus) -> String {
     let end = match held.foreign.as_ref().map(|foreign| foreign.left) {
         _ if held
             .foreign
@@ -142,7 +133,7 @@ fn is_held(key: &str, held: &KeyStatus, age: Duration) -> String {
         }
         None => String::new(),
     };
-    format!("{} is {}{end}", ticked(key), held_briefly(held, age))
+    format!("{} is {}{end}", ticked(key), held_briefly(held))
 }
 
 #[cfg(test)]
@@ -179,15 +170,15 @@ mod tests {
 
     #[test]
     fn the_lease_is_shown_only_if_nobody_renews_it() {
-        let later = held(1).at(730_000);
-        assert_eq!(is_held("k", &later, Duration::ZERO), format!("`k` is {HELD} (no longer renewed, lease 11s left)"));
+        let later = KeyStatus { now_ms: 730_000, ..held(1) };
+        assert_eq!(is_held("k", &later), format!("`k` is {HELD} (not renewed for 19s, lease 11s left)"));
         // An old report says nothing about the renewals since.
-        assert_eq!(is_held("k", &later, Duration::from_secs(10)), format!("`k` is {HELD}"));
+        assert_eq!(is_held("k", &held(1).at(725_000).at(730_000)), format!("`k` is {HELD}"));
 
         let mut acquired = later;
         acquired.holders[0].metadata += r#","acquired":true"#;
         let until = "lease 11s left, until 1970-01-01T00:12:21Z";
-        assert_eq!(is_held("k", &acquired, Duration::ZERO), format!("`k` is {HELD}, {until}"));
+        assert_eq!(is_held("k", &acquired), format!("`k` is {HELD}, {until}"));
     }
 
     #[test]

@@ -94,7 +94,6 @@ impl RunNotice<'_> {
             | Self::NotReleasedInOutage { .. }
             | Self::Pause(PauseNotice::Expired { .. } | PauseNotice::Overtaken) => Some(inspect_hint(key)),
             Self::LostTooOften { .. } => Some(format!("see: {}", suggestion::command("doctor", &[]))),
-            Self::AtRisk { .. } => Some("a longer --ttl survives longer outages".into()),
             _ => None,
         }
     }
@@ -250,7 +249,8 @@ fn at_risk(silent: Duration, left: Duration, error: Option<&str>, on_lost: OnLos
         OnLost::Kill => "rlock will kill the command",
         OnLost::Warn => "the command will lose the lock",
     };
-    format!("not renewed for {} ({why}); {then} in {} unless the store answers", short(silent), short(left))
+    let advice = "a longer --ttl survives longer outages";
+    format!("not renewed for {} ({why}); {then} in {} unless the store answers; {advice}", short(silent), short(left))
 }
 
 fn keeper_gone(is_spawned: bool) -> String {

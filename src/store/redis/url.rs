@@ -52,7 +52,7 @@ impl RedisUrl {
         let UrlParts { user, password, hosts, path, query } = parts;
         if hosts.contains(',') {
             return Err("names several hosts; write redis+cluster://HOSTS, redis+sentinel://HOSTS/SERVICE or, for a \
-                        quorum, whole URLs with blanks between them"
+                        quorum, whole URLs with spaces between them"
                 .into());
         }
         let (host, port) = parse_host(hosts, "redis", PORT)?;

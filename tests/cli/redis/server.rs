@@ -456,7 +456,8 @@ fn a_silent_store_is_reported_during_retries_and_gets_its_full_timeout() {
     let [while_tried, at_the_end] = lines[..] else { panic!("{done:?}") };
     assert!(while_tried.contains("did not answer in time; tried for 2s, "), "{while_tried}");
     assert!(while_tried.ends_with(" (see --store-timeout)"), "{while_tried}");
-    assert!(at_the_end.starts_with("rlock: not run: ") && at_the_end.ends_with("; tried for 4s"), "{at_the_end}");
+    assert!(at_the_end.starts_with("rlock: not run: "), "{at_the_end}");
+    assert!(at_the_end.contains("; tried for 4s: check "), "{at_the_end}");
     // A terminal shows one status line, which is erased at the end.
     let terminal = Terminal::open(&fixture);
     terminal.line(r#""$R" run -k job --store-timeout 5s -- touch ran"#);

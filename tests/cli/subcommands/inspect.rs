@@ -175,4 +175,6 @@ fn a_free_key_is_said_to_have_no_run_only_if_the_log_shows_that() {
     fixture.run("job:backup", &["true"]).done().code(0);
     assert!(has_note(&["job:bakup"]));
     assert!(!has_note(&["job:backup"]) && !has_note(&["job:bakup", "--log-entries", "0"]));
+    fixture.run("job:quiet", &["--once=v1", "--log-entries=0", "true"]).done().code(0);
+    assert!(!has_note(&["job:quiet"]));
 }
