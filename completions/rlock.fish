@@ -67,14 +67,14 @@ complete -c rlock -n "__fish_rlock_needs_command" -f -a "export" -d 'Print a sto
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "import" -d 'Merge an export into a store'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "completions" -d 'Print a shell completion script'
 complete -c rlock -n "__rlock_in_options run" -s k -l key -d 'The name of the lock, such as job:backup; repeat to lock several' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__rlock_in_options run" -s w -l wait -l timeout -d 'Limit the wait, not the command [default: forever]' -r -f
+complete -c rlock -n "__rlock_in_options run" -s w -l wait -l timeout -d 'Limit the wait, not the command; giving up counts as a failure [default: forever]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l ttl -d 'How soon a dead host\'s lock is freed; does not limit the command [default: 30s]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l max-runtime -d 'Stop the command after this long and exit 124 [default: never]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l once-per -d 'Succeed once per hour, day, week, month, DUR or cron time, on any host' -r -f -a "hour day week month"
 complete -c rlock -n "__rlock_in_options run" -l once -d 'Succeed once for this ID, such as a commit' -r -f
 complete -c rlock -n "__rlock_in_options run" -l name -l once-name -d 'Name the job, if several jobs share a key' -r -f
 complete -c rlock -n "__rlock_in_options run" -l expect -d 'Expect a success this often, or at cron times [default: by --once-per]' -r -f
-complete -c rlock -n "__rlock_in_options run" -l overdue-after -d 'Report the job as overdue if it has no success this long after it was due' -r -f
+complete -c rlock -n "__rlock_in_options run" -l overdue-after -d 'Report the job as overdue if it has no success this long after its period began or its cron time' -r -f
 complete -c rlock -n "__rlock_in_options run" -l permits -d 'Let up to N runs hold the key at once' -r -f
 complete -c rlock -n "__rlock_in_options run" -s c -d 'Run this shell command, for pipes and redirections' -r -f -a "(__fish_complete_command)"
 complete -c rlock -n "__rlock_in_options run" -l shell -d 'The shell for -c, such as bash [default: /bin/sh]' -r -f -a "(__fish_complete_command)"
@@ -133,7 +133,7 @@ complete -c rlock -n "__rlock_in_options run" -l json -d 'With --dry-run, print 
 complete -c rlock -n "__rlock_in_options run" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__rlock_in_options run" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s k -l key -d 'The name of the lock, such as job:backup; repeat to lock several' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand hold" -s w -l wait -l timeout -d 'Limit the wait, not the command [default: forever]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -s w -l wait -l timeout -d 'Limit the wait, not the command; giving up counts as a failure [default: forever]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l ttl -d 'How soon a dead host\'s lock is freed; does not limit the script [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l max-runtime -d 'Stop the script once it has held the lock for this long [default: never]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l permits -d 'Let up to N runs hold the key at once' -r -f
@@ -186,7 +186,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand hold" -l json -d 'Same as --
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s k -l key -d 'The name of the lock, such as job:backup; repeat to lock several' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s w -l wait -l timeout -d 'Limit the wait, not the command [default: forever]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s w -l wait -l timeout -d 'Limit the wait, not the command; giving up counts as a failure [default: forever]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l ttl -d 'How long the lease lasts, 2s to 30d; required except on GitHub Actions' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l permits -d 'Let up to N runs hold the key at once' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l format -d 'How to print the claim [default: word]' -r -f -a "word\t'One word, for renew, release and RLOCK_CLAIM'
@@ -367,7 +367,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l tls-server-name
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l recovery-grace -d 'How long to grant no new locks after Redis or PostgreSQL restarts or fails over [default: 3s to 5m]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l all -d 'End every freeze of these keys, whoever made it'
+complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l all -d 'End every freeze of these keys, not only one, whoever made it'
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -s q -l quiet -d 'Name only the freezes that remain, or that were not your own'
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l trace -d 'Trace what rlock does, on stderr'
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
