@@ -55,7 +55,7 @@ pub(crate) enum JobState {
     Stuck,
     /// A problem: a success was expected by now.
     Overdue,
-    /// A problem: the job should have run, and no run is on record.
+    /// A problem: the job should have run, but the log has no run.
     Missing,
     /// A freeze holds the key.
     Frozen,
