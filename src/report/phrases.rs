@@ -64,28 +64,28 @@ pub(crate) fn inspect_hint(key: &str) -> String {
 
 /// Describes a key's holders, as in `held by backup@db1 (pg_dump, rlock pid 4121) for 12m, lease 21s left`.
 pub(super) fn held_by(held: &KeyStatus) -> String {
-    holders(held, Detail::Full)
+    holders(held, Wording::Full)
 }
 
 /// Like [`held_by`], for a run that the holders keep out: `held by backup@db1 (pg_dump) for 12m`. The lease is mentioned
 /// only if nobody renews it.
 pub(super) fn held_briefly(held: &KeyStatus) -> String {
-    holders(held, Detail::Brief)
+    holders(held, Wording::Brief)
 }
 
 #[derive(Clone, Copy)]
-enum Detail {
+enum Wording {
     Full,
     Brief,
 }
 
-fn holders(held: &KeyStatus, detail: Detail) -> String {
+fn holders(held: &KeyStatus, wording: Wording) -> String {
     let Some(first) = held.holders.first() else {
         return format!("held by {}", held.foreign.as_ref().map_or("something that is not rlock's".into(), foreign));
     };
-    let (owner, time): (_, fn(u64) -> String) = match detail {
-        Detail::Full => (first.owner(), instant),
-        Detail::Brief => (first.owner().without_pid(), instant_in_seconds),
+    let (owner, time): (_, fn(u64) -> String) = match wording {
+        Wording::Full => (first.owner(), instant),
+        Wording::Brief => (first.owner().without_pid(), instant_in_seconds),
     };
     let name = owner.shown();
     let more = and_more(held.holders.len() - 1 + held.more);
@@ -106,13 +106,13 @@ fn holders(held: &KeyStatus, detail: Detail) -> String {
 
     // Judge the renewals as of the store's report, since the holder may have renewed after it.
     let late_ms = HolderView::new(first, false, held.now_ms.saturating_sub(held.age_ms)).not_renewed_ms;
-    let lease = match (detail, late_ms, &owner.ci_job) {
-        (Detail::Brief, Some(late_ms), _) => format!(" (not renewed for {}, lease {left} left)", short_ms(late_ms)),
-        (Detail::Brief, None, Some(_)) => format!(", {FOLLOWED}"),
-        (Detail::Full, _, Some(_)) => format!(", lease {left} left, {FOLLOWED}"),
+    let lease = match (wording, late_ms, &owner.ci_job) {
+        (Wording::Brief, Some(late_ms), _) => format!(" (not renewed for {}, lease {left} left)", short_ms(late_ms)),
+        (Wording::Brief, None, Some(_)) => format!(", {FOLLOWED}"),
+        (Wording::Full, _, Some(_)) => format!(", lease {left} left, {FOLLOWED}"),
         _ if owner.acquired => format!(", lease {left} left, until {}", time(first.until_ms)),
-        (Detail::Brief, None, None) => String::new(),
-        (Detail::Full, _, None) => format!(", lease {left} left"),
+        (Wording::Brief, None, None) => String::new(),
+        (Wording::Full, _, None) => format!(", lease {left} left"),
     };
     format!("held by {name} for {held_for}{lease}{more}{kind}")
 }

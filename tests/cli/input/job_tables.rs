@@ -215,7 +215,13 @@ fn a_topic_leads_to_its_page() {
     rlock(&fixture, "queue").assert_only_message(64, "man 7 rlock-locks");
     let pages = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/man")).unwrap();
     for page in pages.filter_map(|page| Some(page.ok()?.file_name().to_str()?.strip_suffix(".7")?.to_owned())) {
-        rlock(&fixture, &page.replace("rlock-", "help ")).assert_only_message(64, &format!("man {page}"));
+        let done = rlock(&fixture, &page.replace("rlock-", "help "));
+        // That topic has the name of a subcommand.
+        if page == "rlock-status" {
+            assert!(done.code(0).stdout.contains("rlock-status(7)"));
+        } else {
+            done.assert_only_message(64, &format!("man 7 {page}"));
+        }
     }
 }
 

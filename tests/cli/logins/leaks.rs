@@ -43,7 +43,7 @@ fn a_program_with_an_unusual_name_keeps_it() {
     fixture.run("job", &["./night=run 2"]).done().code(1);
     fixture.run("job", &["pg_dupm"]).done().code(127);
     let history = fixture.rlock(["history"]).done().stdout;
-    assert!(history.contains("(night=run 2)") && history.contains("(pg_dupm)"), "{history}");
+    assert!(history.contains("(night=run 2, rlock") && history.contains("(pg_dupm, rlock"), "{history}");
 }
 
 #[test]
