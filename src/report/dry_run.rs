@@ -10,7 +10,7 @@ use super::job::minute_in;
 use super::notice::{BusyIn, busy};
 use super::{print, ticked};
 use crate::claim::Owner;
-use crate::exit::Error;
+use crate::exit::{Error, NOT_RUN};
 use crate::job::once::OnceRecord;
 use crate::job::schedule::period::Interval;
 use crate::key::Key;
@@ -194,7 +194,9 @@ fn why(forecast: &Forecast, run: &RunSettings) -> String {
             hindrance.text(run) + &limit.unwrap_or_default()
         }
         // The whole message follows on stderr.
-        Forecast::Refusal(error) => error.text.split("; ").next().unwrap_or_default().into(),
+        Forecast::Refusal(error) => {
+            error.text.trim_start_matches(NOT_RUN).split("; ").next().unwrap_or_default().into()
+        }
         Forecast::Unknown(_) => "the store does not let this login read the key's state".into(),
     }
 }

@@ -7,7 +7,7 @@ use super::Passage;
 use super::key_copy::KeyCopy;
 use crate::claim::Limit;
 use crate::clock::BootInstant;
-use crate::exit::{Error, ExitKind};
+use crate::exit::{Error, ExitKind, NOT_RUN};
 use crate::job::once::OnceRecord;
 use crate::job::once::attempt::{OnceRequest, WallClocks};
 use crate::key::Key;
@@ -49,7 +49,7 @@ impl ReadOnlyStore {
         // A run retries on a server, but takes a read-only directory for a mistake.
         let code = if self.store.features().other_hosts { ExitKind::Unavailable } else { ExitKind::Config };
         match self.store.write_fault(Some(key), BootInstant::now() + self.settings.timeout) {
-            Some(WriteFault::Refuses(why)) => Err(code.error(why)),
+            Some(WriteFault::Refuses(why)) => Err(code.error(format!("{NOT_RUN}{why}"))),
             Some(WriteFault::CannotLog(_)) | None => Ok(()),
         }
     }
@@ -136,6 +136,6 @@ impl ReadOnlyStore {
 fn failure(error: StoreError) -> Forecast {
     match error.reason {
         Some(Reason::LacksRights) => Forecast::Unknown(error.into()),
-        _ => Forecast::Refusal(error.into()),
+        _ => Forecast::Refusal(Error { text: Notice::StoreRefused(&error).to_string(), ..error.into() }),
     }
 }

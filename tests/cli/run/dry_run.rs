@@ -96,6 +96,7 @@ fn a_line_that_would_be_refused_gets_the_real_message_and_code() {
         let dry = rehearse(&fixture, line).code(code);
         assert_eq!(dry.stderr, fixture.run("job", line).done().code(code).stderr);
         assert!(dry.stdout.starts_with(&format!("would be refused (exit code {code}): ")), "{dry:?}");
+        assert!(!dry.stdout.contains("not run"), "{dry:?}");
     }
     let mistake = ["--ttl=never", "true"];
     assert_eq!(rehearse(&fixture, &mistake).code(64).stderr, fixture.run("job", &mistake).done().code(64).stderr);
