@@ -27,7 +27,10 @@ fn it_looks_alive_and_a_release_from_outside_warns() {
     }
     has(&other.step("rlock status", 0), "run-7, renewed until its CI job ends");
     has(&other.step("rlock run -nk job true", 75), "renewed until its CI job ends");
-    has(&other.step(&format!("rlock release {}@job", fixture.held("job").id), 0), "run-7) may still be running");
+    let warning = other.step(&format!("rlock release {}@job", fixture.held("job").id), 0);
+    for part in ["run-7, rlock pid ", ") may still be running"] {
+        has(&warning, part);
+    }
     assert!(!fixture.is_held("job"));
     has(&other.step("rlock history job", 0), "released, by ");
 }

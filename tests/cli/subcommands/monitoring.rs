@@ -210,14 +210,15 @@ fn the_holder_and_the_log_learn_who_forced_the_release() {
 fn renew_and_release_say_who_forced_the_release() {
     let fixture = Fixture::new();
     kit::needs!(fixture.features().detached);
+    let forced = ["(ann, rlock pid ", "): stuck"];
     for code in [0, 79] {
         let claim = acquire(&fixture, &[]);
         rlock(&fixture, "force-release -y --label=ann --reason=stuck job").code(0);
-        fixture.rlock(["renew", &claim]).done().assert_only_message(79, "(ann): stuck");
+        fixture.rlock(["renew", &claim]).done().assert_message(79, &forced);
         if code == 79 {
             fixture.run("job", &["true"]).done().is(0, "");
         }
-        fixture.rlock(["release", &claim]).done().assert_only_message(code, "(ann): stuck");
+        fixture.rlock(["release", &claim]).done().assert_message(code, &forced);
     }
 }
 
