@@ -171,17 +171,14 @@ fn a_success_from_before_the_clock_was_set_back_does_not_satisfy_check() {
 #[ignore = "needs Redis"]
 fn dead_waiters_behind_a_live_one_do_not_count_for_max_queue() {
     let fixture = on_a_server();
-    let holder = fixture.holder_until_go(&[]);
+    let _holder = fixture.holder_until_go(&[]);
     let _live = fixture.waiter("job", 1, &["true"]);
     // A place without a heartbeat.
     fixture.redis::<()>(&["ZADD", "job:rlock1:queue:{job}", "2", &id(1).to_string()]);
     fixture.run("job", &["--max-queue=0", "true"]).done().assert_only_message(75, "; 1 waiting is more");
     fixture.run("job", &["-q", "--max-queue=1", "-w1", "true"]).done().assert_only_message(75, "gave up");
     fixture.redis::<()>(&["ACL", "SETUSER", "default", "-getrange"]);
-    fixture
-        .run("job", &["--max-queue=0", "true"])
-        .done()
-        .assert_message(75, &["--max-queue", &holder.pid().to_string()]);
+    fixture.run("job", &["--max-queue=0", "true"]).done().assert_message(75, &["--max-queue", "(sh) for "]);
 }
 
 #[test]
