@@ -51,7 +51,7 @@ pub use notice::once::{NotRecorded, OnceNotice};
 pub use notice::pause::PauseNotice;
 pub use notice::run::RunNotice;
 pub(crate) use notice::run::tree_stopped;
-pub use notice::{BusyIn, Notice, QueuePlace};
+pub use notice::{BusyIn, Notice, QueuedWait};
 pub use once::OnceView;
 pub use outcome::{ClaimView, Report, ReportFile, RunOutcome};
 pub use paused::PausedView;

@@ -18,7 +18,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fmt, io};
 
-pub use self::busy::{BusyIn, QueuePlace};
+pub use self::busy::{BusyIn, QueuedWait};
 use self::claim::{ClaimNotice, Deadlock};
 use self::force_release::ForceReleaseNotice;
 use self::once::OnceNotice;
@@ -77,7 +77,7 @@ pub enum Notice<'a> {
     Queued {
         key: &'a str,
         held: &'a KeyStatus,
-        place: QueuePlace,
+        place: QueuedWait,
         is_live: bool,
     },
     /// The run waits for its turn among the runs that share one claim.

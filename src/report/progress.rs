@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::{BusyIn, Logger, Notice, QueuePlace};
+use super::{BusyIn, Logger, Notice, QueuedWait};
 use crate::claim::{ClaimId, Entry};
 use crate::clock::{BootInstant, ms};
 use crate::store::KeyStatus;
@@ -117,7 +117,7 @@ impl WaitProgress {
             Some(Latest::Queued { key, queue, began, position, held, at }) => {
                 let waited = now.since(*began);
                 let held = &held.at(held.now_ms + ms(now.since(*at)));
-                let place = QueuePlace { position: *position, waited, has_limit: self.limit.is_some() };
+                let place = QueuedWait { position: *position, waited, has_limit: self.limit.is_some() };
                 let is_live = logger.can_be_live();
                 let lines = &mut self.lines;
                 let notice = |is_live| match queue {

@@ -85,7 +85,7 @@ pub(super) fn held_too_long(key: &str, held: &KeyStatus, most: Duration) -> Stri
 
 /// The state of a wait in a key's queue.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct QueuePlace {
+pub struct QueuedWait {
     /// The position from 1, or 0 if it is not known.
     pub position: usize,
     /// How long the wait has taken.
@@ -94,14 +94,14 @@ pub struct QueuePlace {
     pub has_limit: bool,
 }
 
-impl QueuePlace {
+impl QueuedWait {
     pub(super) fn hint(self) -> Option<&'static str> {
         (!self.has_limit).then_some("--wait sets a limit")
     }
 }
 
-pub(super) fn queued(key: &str, held: &KeyStatus, place: QueuePlace, is_live: bool) -> String {
-    let QueuePlace { position, waited, .. } = place;
+pub(super) fn queued(key: &str, held: &KeyStatus, place: QueuedWait, is_live: bool) -> String {
+    let QueuedWait { position, waited, .. } = place;
     let named = |name| if position == 0 { String::new() } else { format!(", {name} {position}") };
     if is_live {
         // The terminal may cut the line, so the key comes first, and leaves room for the position and the holder.
@@ -152,8 +152,8 @@ mod tests {
         KeyStatus { holders: vec![entry; holders], now_ms: 720_000, ..KeyStatus::default() }
     }
 
-    fn place(waited_ms: u64) -> QueuePlace {
-        QueuePlace { position: 2, waited: Duration::from_millis(waited_ms), ..QueuePlace::default() }
+    fn place(waited_ms: u64) -> QueuedWait {
+        QueuedWait { position: 2, waited: Duration::from_millis(waited_ms), ..QueuedWait::default() }
     }
 
     #[test]
@@ -193,7 +193,7 @@ mod tests {
         let line = |key: &str| queued(key, &held(1), place(130_000), true);
         let seen = |key: &str| fitted(&format!("rlock: {}", line(key)), 100);
         assert_eq!(line("k"), format!("waiting 2m10s for `k`, position 2: {HELD} (--wait sets a limit)"));
-        let limited = queued("k", &held(1), QueuePlace { has_limit: true, ..place(130_000) }, true);
+        let limited = queued("k", &held(1), QueuedWait { has_limit: true, ..place(130_000) }, true);
         assert_eq!(limited, format!("waiting 2m10s for `k`, position 2: {HELD}"));
         assert!(seen("job:backup").contains(&format!("`job:backup`, position 2: {HELD}")));
         assert!(seen(&format!("deploy:{}:api", "x".repeat(500))).contains("xx:api`"));

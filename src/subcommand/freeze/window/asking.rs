@@ -9,7 +9,7 @@ use crate::claim::{AcquireRequest, AcquireResult, ClaimId, Entry, Limit, Op, OpR
 use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
 use crate::lock::traced;
-use crate::report::{Notice, QueuePlace, ticked};
+use crate::report::{Notice, QueuedWait, ticked};
 use crate::run::new_claim_id;
 use crate::store::{KeyStatus, OpRequest, Recovery};
 use crate::subcommand::freeze::give_way;
@@ -156,7 +156,7 @@ impl MaintenanceWindow<'_, '_> {
     fn name(&self, at: usize, status: &KeyStatus, holders: &[Entry]) {
         let key = self.keys[at].key.as_str();
         let held = &KeyStatus { holders: holders.into(), more: 0, ..status.clone() };
-        let place = QueuePlace { has_limit: self.settings.wait.is_some(), ..QueuePlace::default() };
+        let place = QueuedWait { has_limit: self.settings.wait.is_some(), ..QueuedWait::default() };
         self.client.logger.log(&Notice::Queued { key, held, place, is_live: false });
     }
 
