@@ -53,7 +53,7 @@ fn a_watch_keeps_its_numbers_and_q_leaves_it() {
     let fixture = busy_fixture();
     let terminal = Terminal::open(&fixture);
     terminal.resize(80, 24);
-    for (args, last) in [("list", "1h59m  0"), (&*format!("inspect {KEY}"), "regions)")] {
+    for (args, last) in [("list", "1h59m  0"), (&*format!("inspect {KEY}"), "all regions, rlock pid ")] {
         terminal
             .line(&format!(r#"clear; stty -g > modes; "$R" {args} --watch; echo left $? $(stty -g | cmp - modes)"#));
         terminal.shows(last);
