@@ -95,7 +95,8 @@ pub(crate) fn an_appended_entry_follows_a_loss_and_leaves_the_lock_alone(url: &s
     store.acquire("job", 2);
     append(&LogEntry { event: LogEvent::Step, ..note(2, Succeeded) });
     assert_eq!(store.status("job").holders[0].id, id(2));
-    assert!(history(store).entries.last().is_some_and(|entry| entry.event == LogEvent::Step));
+    let events: Vec<_> = history(store).entries.into_iter().map(|entry| entry.event).collect();
+    assert_eq!(events.last(), Some(&LogEvent::Step), "{events:?}");
     finish(store, 2, Succeeded);
 
     // On ZooKeeper, every request of its own store would extend this lease.
