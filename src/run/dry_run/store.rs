@@ -128,7 +128,7 @@ impl ReadOnlyStore {
 
         let after = BootInstant::now().since(began);
         let notice = Notice::StoreTimedOut { last: &last, after, advice: self.settings.url.advice(&last) };
-        Err(last.code().error(notice.in_full()).into())
+        Err(last.code().error(notice.to_string()).into())
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::Reporter;
 use crate::claim::{ClaimId, Owner};
 use crate::clock::{self, BootInstant, ms, wall_ms};
+use crate::exit::NOT_RUN;
 use crate::job::{Cause, LogEntry};
 use crate::report::metrics::run_file::{self, MeasuredRun};
 use crate::report::{Notice, ReportFile, RunNotice, RunOutcome, metrics, within};
@@ -108,7 +109,7 @@ impl Reporter {
 
 /// Shortens an `error` to its cause, for the log. A quoted key or ID may have a semicolon of its own.
 fn without_advice(error: &str) -> String {
-    let error = error.strip_prefix("not run: ").unwrap_or(error);
+    let error = error.trim_start_matches(NOT_RUN);
     let mut causes = error.match_indices("; ").map(|(at, _)| &error[..at]);
     let cause = causes.find(|cause| cause.matches('`').count().is_multiple_of(2)).unwrap_or(error);
     cut_with_ellipsis(&abridged(cause, LONGEST_CAUSE), LONGEST_CAUSE_BYTES)
