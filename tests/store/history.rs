@@ -93,6 +93,11 @@ pub(crate) fn an_appended_entry_follows_a_loss_and_leaves_the_lock_alone(url: &s
 
     // A step names a claim that goes on.
     store.acquire("job", 2);
+    // A quorum grants once a majority has answered. On the other servers, the step could overtake the grant.
+    for server in url.strip_suffix("?quorum-max-ttl=0").into_iter().flat_map(|servers| servers.split(' ')) {
+        let server = &mut *open(server).0;
+        until("it has logged the grant", || history(server).entries.iter().any(|entry| entry.id == Some(id(2))));
+    }
     append(&LogEntry { event: LogEvent::Step, ..note(2, Succeeded) });
     assert_eq!(store.status("job").holders[0].id, id(2));
     let events: Vec<_> = history(store).entries.into_iter().map(|entry| entry.event).collect();

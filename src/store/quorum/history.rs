@@ -1,6 +1,6 @@
 //! Merges the logs of a quorum's servers into one log.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::Quorum;
 use crate::claim::ClaimId;
@@ -99,9 +99,6 @@ fn shift(then_ms: u64, log: &History, now_ms: u64) -> u64 {
 /// Identifies an event across servers: its claim, kind and token, and how many equal entries precede it.
 type EventId<'a> = (Option<ClaimId>, &'a LogEvent, Option<u64>, usize);
 
-/// The position of each event in one server's log.
-type Places<'a> = BTreeMap<EventId<'a>, usize>;
-
 fn event_ids(log: &History) -> Vec<EventId<'_>> {
     let mut repeats = BTreeMap::new();
     let ids = log.entries.iter().map(|entry| {
@@ -118,10 +115,9 @@ fn event_ids(log: &History) -> Vec<EventId<'_>> {
 fn collate(logs: &[&History], now_ms: u64) -> Vec<Vec<LogEntry>> {
     let mut copies = BTreeMap::<_, Vec<LogEntry>>::new();
     let mut order = Vec::new();
-    let mut places = Vec::new();
     for log in logs {
         let ids = event_ids(log);
-        let in_this_log: Places<'_> = ids.iter().copied().zip(0..).collect();
+        let in_this_log: BTreeSet<_> = ids.iter().collect();
         // The position in `order` after the previous entry of this log.
         let mut next = 0;
         for (id, entry) in ids.iter().zip(&log.entries) {
@@ -130,34 +126,15 @@ fn collate(logs: &[&History], now_ms: u64) -> Vec<Vec<LogEntry>> {
                 next += order[next..].iter().position(|known| known == id).map_or(0, |at| at + 1);
             } else {
                 let is_earlier =
-                    |known: &&EventId<'_>| !in_this_log.contains_key(known) && copies[*known][0].at_ms <= at_ms;
+                    |known: &&EventId<'_>| !in_this_log.contains(known) && copies[*known][0].at_ms <= at_ms;
                 next += order[next..].iter().take_while(is_earlier).count();
                 order.insert(next, *id);
                 next += 1;
             }
             copies.entry(*id).or_default().push(LogEntry { at_ms, ..entry.clone() });
         }
-        places.push(in_this_log);
     }
-    follow_majority(&mut order, &places);
     order.iter().filter_map(|id| copies.remove(id)).collect()
-}
-
-/// Swaps neighbours that most logs have the other way round. A grant needs only a majority, so the next request of
-/// another process can overtake it on the way to the remaining servers.
-fn follow_majority<'a>(order: &mut [EventId<'a>], logs: &[Places<'a>]) {
-    let votes = |first: &EventId<'a>, second: &EventId<'a>| {
-        logs.iter()
-            .filter_map(|log| log.get(first).zip(log.get(second)))
-            .filter(|(first, second)| first < second)
-            .count()
-    };
-    for mut at in 1..order.len() {
-        while at > 0 && votes(&order[at], &order[at - 1]) > votes(&order[at - 1], &order[at]) {
-            order.swap(at - 1, at);
-            at -= 1;
-        }
-    }
 }
 
 /// Merges the servers' totals for a key. A server can miss runs, so each counter is the highest of any server.
@@ -260,20 +237,6 @@ mod tests {
             for logs in [[&missed, &other, &other], [&other, &missed, &other]] {
                 let merged: Vec<_> = merge(&logs, 3, 9).entries.into_iter().map(|entry| entry.event).collect();
                 assert_eq!(merged, events, "{skew_ms}");
-            }
-        }
-    }
-
-    #[test]
-    fn events_that_reached_one_server_late_are_in_the_order_of_the_others() {
-        use LogEvent::{Acquired, Finished, Step};
-        let events = [Acquired, Step, Finished];
-        let whole = log(&events.clone().map(|event| (1, event)));
-        for order in [[Step, Acquired, Finished], [Step, Finished, Acquired], [Finished, Step, Acquired]] {
-            let late = log(&order.map(|event| (1, event)));
-            for logs in [[&late, &whole, &whole], [&whole, &late, &whole], [&whole, &whole, &late]] {
-                let merged: Vec<_> = merge(&logs, 3, 9).entries.into_iter().map(|entry| entry.event).collect();
-                assert_eq!(merged, events);
             }
         }
     }
