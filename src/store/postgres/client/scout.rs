@@ -33,14 +33,21 @@ impl Client {
         policy::scout(open, move |(client, was_held_up), deadline| client.probe(&holdup, was_held_up, deadline))
     }
 
-    fn probe(&mut self, holdup: &Holdup, was_held_up: &mut bool, deadline: BootInstant) -> StoreResult<()> {
+    pub(super) fn probe(&mut self, holdup: &Holdup, was_held_up: &mut bool, deadline: BootInstant) -> StoreResult<()> {
         if std::mem::take(was_held_up) {
             // Pause after a probe that found a stuck commit, since each new probe costs the server a login.
             self.sleep(BootInstant::now() + deadline.left() / 2)?;
         }
         let reply = self.on_primary(HELD_UP, false, deadline);
         let is_held_up = reply.map(|reply| !reply.rows.is_empty());
-        holdup.set_found(if is_held_up == Ok(false) { self.blocker_of(holdup, deadline).ok().flatten() } else { None });
+        // A probe that fails, as the last one of a request may for lack of time, refutes no earlier finding.
+        if is_held_up == Ok(true) {
+            holdup.set_found(None);
+        } else if is_held_up == Ok(false)
+            && let Ok(blocker) = self.blocker_of(holdup, deadline)
+        {
+            holdup.set_found(blocker);
+        }
         // A probe waits for no lock and no commit, so it ends without a cancel.
         self.unfinished.clear();
         if !is_held_up? {

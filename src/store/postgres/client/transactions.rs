@@ -164,3 +164,23 @@ fn sessions(pids: Vec<i32>) -> String {
         sql::array("int", pids)
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::cancel::Cancel;
+    use crate::store::Options;
+    use crate::store::postgres::url::PostgresUrl;
+
+    #[test]
+    fn a_probe_that_runs_out_of_time_keeps_the_last_finding() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = PostgresUrl::parse(&format!("app@{}/app", silent.local_addr().unwrap())).unwrap();
+        let mut scout = Client::new(url, &Options::default(), &Cancel::new().unwrap());
+        let holdup = Holdup::default();
+        holdup.set_found(Some(OpenTransaction { pid: 7, details: Vec::new() }));
+
+        assert!(scout.probe(&holdup, &mut false, BootInstant::now()).is_err());
+        assert_eq!(holdup.facts().found.as_ref().map(|(_, found)| found.pid), Some(7));
+    }
+}
