@@ -281,9 +281,12 @@ fn another_host_frees_no_key_before_the_maintenance_has_stopped() {
 fn a_thousand_keys_need_few_descriptors() {
     let fixture = Fixture::new();
     kit::needs!(is_detached_for_hours(&fixture));
-    let script = r#"set -e; ulimit -n 32; eval "$("$R" freeze -q $(seq -f job:%g 1000) --for=1h --format=sh)"
-        "$R" run -k job:1000 echo ran; "$R" freeze 'job:*' --for=2h | wc -l; "$R" unfreeze --all 'job:*' | wc -l"#;
-    fixture.through("sh", &["-c", script]).done().is(0, "ran\n1000\n2000\n");
+    // On a busy machine, all of these together take longer than a test waits for one command.
+    let limited = |script: &str| fixture.through("sh", &["-c", &format!("set -e; ulimit -n 32; {script}")]).done();
+    limited(r#""$R" freeze -q $(seq -f job:%g 1000) --for=1h --format=sh > claims"#).is(0, "");
+    limited(r#". ./claims; "$R" run -k job:1000 echo ran"#).is(0, "ran\n");
+    limited(r#". ./claims; "$R" freeze 'job:*' --for=2h | wc -l"#).is(0, "1000\n");
+    limited(r#". ./claims; "$R" unfreeze --all 'job:*' | wc -l"#).is(0, "2000\n");
     assert_eq!(fixture.keys(), [""; 0]);
 }
 

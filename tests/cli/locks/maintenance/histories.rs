@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
-use std::sync::Mutex;
+use std::panic::{self, UnwindSafe};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Barrier, Mutex};
 use std::thread::{self, sleep};
 
 use kit::{Random, Running};
@@ -110,9 +111,20 @@ fn check(events: &str) -> [usize; 3] {
     counts
 }
 
+/// Plays an actor, and then waits for the others. The end of a thread removes the claim files that its commands have
+/// used, and another freeze may still share them.
+fn act_until_all_end(end: &Barrier, actor: impl FnOnce() + UnwindSafe) {
+    let result = panic::catch_unwind(actor);
+    end.wait();
+    if let Err(failure) = result {
+        panic::resume_unwind(failure);
+    }
+}
+
 fn play(seed: u64) -> [usize; 3] {
     let shared = &Mutex::new(with_jobs());
     let is_over = &AtomicBool::new(false);
+    let end = &Barrier::new(FREEZERS.len() + 1);
     let random = |actor| Random::of(&[seed, actor]);
     thread::scope(|scope| {
         for key in ["a", "b"] {
@@ -122,10 +134,11 @@ fn play(seed: u64) -> [usize; 3] {
                 }
             });
         }
-        let freezers =
-            FREEZERS.into_iter().zip(0..).map(|(it, at)| scope.spawn(move || freezer(shared, it, random(at))));
-        let mut actors: Vec<_> = freezers.collect();
-        actors.push(scope.spawn(move || victim(shared, random(9))));
+        let freezers = FREEZERS.into_iter().zip(0..);
+        let mut actors: Vec<_> = freezers
+            .map(|(it, at)| scope.spawn(move || act_until_all_end(end, || freezer(shared, it, random(at)))))
+            .collect();
+        actors.push(scope.spawn(move || act_until_all_end(end, || victim(shared, random(9)))));
         let failures = actors.into_iter().filter_map(|actor| actor.join().err()).count();
         is_over.store(true, Ordering::Relaxed);
         assert_eq!(failures, 0, "seed {seed}");
