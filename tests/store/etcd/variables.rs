@@ -19,7 +19,7 @@ fn a_bare_scheme_takes_the_endpoints_and_the_command_gets_the_key_and_the_revisi
     run("etcd:", "unix:///etcd").assert_only_message(64, "takes its hosts from ETCDCTL_ENDPOINTS, which has a scheme");
     let _holder = fixture.holder_until_go(&[]);
     let address = format!("127.0.0.1:{}", fixture.store.port);
-    let busy = fixture.run("job", &["-n", "--url=etcd:", "true"]).env("ETCDCTL_ENDPOINTS", &address).done();
+    let busy = fixture.run("job", &["-nv", "--url=etcd:", "true"]).env("ETCDCTL_ENDPOINTS", &address).done();
     busy.assert_only_message(75, &format!("--url etcd://{address}"));
     run("etcd:a", &endpoints).assert_only_message(64, "etcd://host");
 }

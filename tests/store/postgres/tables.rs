@@ -62,7 +62,7 @@ fn what_cannot_be_read_is_refused_and_left_alone() {
         .store
         .sql("UPDATE rlock.rlock_format SET version = 1; UPDATE rlock.rlock_claims SET value = '{}' WHERE key = 'job'");
     let refusal = fixture.run("job", &["true"]).done().code(78).stderr;
-    fixture.store.sql(refusal.split_once("run: ").unwrap().1);
+    fixture.store.sql(refusal.rsplit_once("run: ").unwrap().1);
     fixture.run("job", &["-n", "true"]).done().code(0);
 }
 
