@@ -19,6 +19,8 @@ const HOLD: &str = r#"
     flock -n 9 || echo "$RLOCK_KEY" >> overlaps
     echo > "began-$RLOCK_KEY"
     flock -s gate true"#;
+/// The default grace of a run whose ttl is shorter.
+const SHORTEST_GRACE: Duration = Duration::from_secs(30);
 /// When the waiters beside the old master arrive.
 const INTO_THE_SPLIT: Duration = Duration::from_secs(4);
 /// Long enough for Sentinel to demote the old master, and for its clients to find the new one.
@@ -87,6 +89,10 @@ impl Heal {
     /// Returns when the last have held for a tenth of the shortest renewal period.
     fn start_holders(&self) -> Vec<Run> {
         let period = Duration::from_secs(self.timing.holders[1].1) / 3;
+        // The servers have just started. Their grace would delay each holder by its own ttl, and so shift the phases.
+        let ttls = self.timing.holders.iter().map(|(_, ttl, _)| Duration::from_secs(*ttl));
+        sleep(ttls.fold(SHORTEST_GRACE, Duration::max));
+
         let mut runs = Vec::new();
         for (phase, tenths) in [3, 5, 1].into_iter().enumerate() {
             let began = BootInstant::now();
