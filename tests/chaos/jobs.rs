@@ -64,6 +64,31 @@ pub(crate) fn hold_on<P: TestStore>() {
     panic!("the worlds have shown too little: {tally:?}");
 }
 
+/// Random worlds seldom give a job its first name just after a success.
+pub(crate) fn a_first_name_inherits_only_its_own_success_and_says_so() {
+    let world = World::on(Fixture::<kit::Directory>::new());
+    let job = |name| Job { keys: &["a"], program: "save", id: Some(3), is_periodic: true, name, ..Job::default() };
+    let plan = vec![job(None), job(Some("other")), job(Some("other"))];
+    let mut ends = Vec::new();
+    for (index, job) in plan.iter().enumerate() {
+        ends.push(world.launch(index, job, 0).running.done());
+        world.note(index, "exited");
+    }
+    let runs = evidence::runs(&world, plan, &ends);
+    assert!(runs[1..].iter().all(|run| run.verdict == Some(jobs::Verdict::AlreadyDone)), "{runs:#?}");
+
+    let shown = evidence::shown(&world);
+    let broken_laws = |change: fn(&mut [jobs::Run])| {
+        let mut runs = runs.clone();
+        change(&mut runs);
+        jobs::check(&runs, &shown).iter().map(|violation| violation.law).collect::<Vec<_>>()
+    };
+    assert_eq!(broken_laws(|_| {}), [0_u8; 0]);
+    assert!(broken_laws(|runs| runs[1].names_unnamed_success = false).contains(&1));
+    assert!(broken_laws(|runs| runs[1].job.is_periodic = false).contains(&1));
+    assert!(broken_laws(|runs| runs[0].job.program = "prune").contains(&1));
+}
+
 struct World<P> {
     fixture: Fixture<P>,
     clocks: Clocks,

@@ -147,6 +147,10 @@ fn world_tests() -> Vec<Trial> {
         ignored("needs etcd, ZooKeeper and Consul", "those_that_once_failed_on_clusters_pass", once_failed_on_clusters),
         ignored("needs root", "whatever_fails_no_limit_is_exceeded", || worlds(SECONDS, LANES, true)),
         trial("the_right_job_runs_on_the_local_store", jobs::hold_on::<kit::Directory>),
+        trial(
+            "a_first_name_inherits_only_its_own_success_and_says_so",
+            jobs::a_first_name_inherits_only_its_own_success_and_says_so,
+        ),
         ignored("needs Redis", "the_right_job_runs_on_redis", jobs::hold_on::<kit::Redis>),
         ignored("slow: takes 30 s", "the_right_job_runs_on_sentinel", jobs::hold_on::<kit::Sentinel>),
         ignored("slow: takes 30 s", "the_right_job_runs_on_a_cluster", jobs::hold_on::<kit::Cluster>),

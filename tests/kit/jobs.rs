@@ -53,6 +53,8 @@ pub struct Run {
     pub successor: Option<usize>,
     /// From stderr: another command has made the record.
     pub names_other_command: bool,
+    /// From stderr: the success is from before the job had a name.
+    pub names_unnamed_success: bool,
     /// From stderr: `--supersede` could not order it.
     pub warns_of_order: bool,
     /// From the logs of its keys.

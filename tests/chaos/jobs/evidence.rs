@@ -28,6 +28,7 @@ pub(super) fn runs(world: &World<impl TestStore>, plan: Vec<Job>, ends: &[Done])
     for (index, (run, end)) in runs.iter_mut().zip(ends).enumerate() {
         run.code = end.status.code();
         run.names_other_command = end.stderr.contains("-name NAME");
+        run.names_unnamed_success = end.stderr.contains("before the job had a --name");
         run.warns_of_order = end.stderr.contains("--supersede has no effect");
         if let Some(report) = run.code.and_then(|_| world.fixture.reports(&format!("report{index}")).pop()) {
             run.verdict = Some(verdict(&report));

@@ -102,13 +102,27 @@ impl Case<'_> {
         self.peers().any(|peer| peer.may_begin_in(0, self.run.exited) && may_last(peer))
     }
 
+    /// Whether `heir` may have carried its job's success over to the job's first name. Only a run with `--once-per` does
+    /// that, for the same command, and it says so unless it is cut short.
+    fn may_inherit(&self, heir: &Run) -> bool {
+        let work = |run: &Run| (run.job.keys, run.job.id, run.job.program);
+        let mut unnamed = self.runs.iter().filter(|run| run.job.name.is_none() && work(run) == work(heir));
+        heir.job.name.is_some()
+            && heir.job.is_periodic
+            && (heir.names_unnamed_success || heir.is_cut_short())
+            && unnamed.any(|run| run.succeeded.is_some_and(|at| at < heir.exited))
+    }
+
     fn not_dropped(&self) -> Findings {
         let run = self.run;
         let resets = self.peers().filter(|peer| peer.job.again).filter_map(|peer| peer.started);
         let reset = resets.filter(|at| *at < run.launched).max().unwrap_or(0);
         let mut successes = self.peers().filter(|peer| peer.succeeded.is_some_and(|at| reset < at && at < run.exited));
-        let has_success = successes.clone().next().is_some();
-        let has_own_success = successes.any(|peer| peer.job.program == run.job.program || run.job.name.is_some());
+        let mut heirs = self.peers().chain([run]).filter(|heir| reset < heir.exited && heir.launched < run.exited);
+        let is_inherited = heirs.any(|heir| self.may_inherit(heir));
+        let has_success = is_inherited || successes.clone().next().is_some();
+        let has_own_success =
+            is_inherited || successes.any(|peer| peer.job.program == run.job.program || run.job.name.is_some());
         let attempts = self.peers().filter(|peer| peer.may_begin_in(reset.saturating_sub(1), run.exited)).count();
         let is_skipped = run.is(Verdict::AlreadyDone);
         // A scheduled job says a doubt once, and may be killed just before.
