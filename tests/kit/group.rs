@@ -49,7 +49,7 @@ const ONLY_ROOT: &[&str] = &[
     // These share a claim with a command behind a wrapper, or resume one.
     "a_release_that_may_not_wait",
     "a_step_does_not_go_on_once",
-    "freezing_again_extends_the_claims",
+    "freezing_again_keeps_the_claims",
     "every_format_carries",
     "stopped_in_the_middle",
     "stopped_during_a_renewal",

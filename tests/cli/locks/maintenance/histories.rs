@@ -114,6 +114,8 @@ fn check(events: &str) -> [usize; 3] {
 /// Plays an actor, and then waits for the others. The end of a thread removes the claim files that its commands have
 /// used, and another freeze may still share them.
 fn act_until_all_end(end: &Barrier, actor: impl FnOnce() + UnwindSafe) {
+    // A shared claim can be adopted only by the user who has made it.
+    kit::group::only_root();
     let result = panic::catch_unwind(actor);
     end.wait();
     if let Err(failure) = result {
