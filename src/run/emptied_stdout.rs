@@ -60,7 +60,7 @@ impl Redirection {
         Ok(Some(Self {
             is_empty: stdout.len() == 0,
             path: sys::proc::path_of(libc::STDOUT_FILENO).ok(),
-            born: stdout.created().ok(),
+            born: sys::fs::birth_time(&file),
             changed: stdout.modified()?,
         }))
     }

@@ -6,11 +6,13 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::time::{Duration, SystemTime};
 
 use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, FallocateFlags, FcntlArg, OFlag, fallocate, fcntl, posix_fallocate};
 use nix::sys::stat::{FchmodatFlags, Mode, fchmodat, makedev};
 use nix::sys::statfs::fstatfs;
+use rustix::fs::{AtFlags, StatxFlags, statx};
 
 /// A directory in memory in which every user may create files.
 pub(crate) const MEMORY_DIR: &str = "/dev/shm";
@@ -171,6 +173,13 @@ fn mount_of(directory: impl AsFd) -> Option<String> {
     let mount = info.lines().find_map(|line| line.strip_prefix("mnt_id:"))?.trim();
     let mounts = fs::read_to_string("/proc/self/mountinfo").ok()?;
     mounts.lines().find(|line| line.split(' ').next() == Some(mount)).map(str::to_owned)
+}
+
+/// When `file` was created, if its file system knows. With musl, the standard library never tells.
+pub(crate) fn birth_time(file: &File) -> Option<SystemTime> {
+    let stat = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::BTIME).ok()?;
+    let born = StatxFlags::from_bits_retain(stat.stx_mask).contains(StatxFlags::BTIME).then_some(stat.stx_btime)?;
+    SystemTime::UNIX_EPOCH.checked_add(Duration::new(born.tv_sec.try_into().ok()?, born.tv_nsec))
 }
 
 #[cfg(test)]
